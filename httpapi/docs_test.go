@@ -21,36 +21,32 @@ import (
 
 const apiPage = "../docs/api.md"
 
-// pageParts lists the generated parts of the page, each with the IDs of its calls and the schemas that get a heading in it.
-// Any other schema with fields is shown in the one place that uses it.
-var pageParts = []struct{ name, calls, objects string }{
-	{"records", "", "Record Response Attempts Step Guard OrderGuard"},
-	{"reserve", "reserve", ""},
-	{"complete", "complete", ""},
-	{"release", "release", ""},
-	{"renew", "renew", ""},
-	{"get", "get", ""},
-	{"list", "list search", "Page"},
-	{"resolve", "resolve forget allow", ""},
-	{"batch", "batch", ""},
-	{"nodes", "healthz readyz metrics cluster events report diagnosis profile member_add member_remove backup " +
-		"whoami token_list token_create token_revoke token_confirm problems problem openapi",
-		"APITokenList APIToken ObservedCount UnmatchedCount Warning"},
-	{"errors", "", "Problem"},
-	{"markers", "marker_list marker_resolve", ""},
-	{"history", "history decisions", "Decision"},
-	{"import", "import export", "Item"},
-	{"routes", "route_list route_claim route_accept gap_end", "Routes Route RouteState Gap"},
-	{"lookups", "questions answer", "Lookup Question"},
-	{"erasure", "erase purge", ""},
+// pageParts lists the generated parts of the page. Each has the IDs of the calls that it shows in full, the IDs of those that
+// get only a row because they serve gateways and operators, and the schemas that get a heading. Any other schema with fields
+// is shown in the one place that uses it.
+var pageParts = []struct{ name, calls, rows, objects string }{
+	{name: "records", objects: "Record Response Attempts Step Guard OrderGuard"},
+	{name: "reserve", calls: "reserve"},
+	{name: "complete", calls: "complete"},
+	{name: "release", calls: "release"},
+	{name: "renew", calls: "renew"},
+	{name: "get", calls: "get"},
+	{name: "list", calls: "list search", objects: "Page"},
+	{name: "resolve", rows: "resolve forget allow"},
+	{name: "batch", calls: "batch"},
+	{name: "nodes", rows: "healthz readyz metrics cluster events report diagnosis profile member_add member_remove backup " +
+		"whoami token_list token_create token_revoke token_confirm problems problem openapi"},
+	{name: "errors", objects: "Problem"},
+	{name: "markers", rows: "marker_list marker_resolve"},
+	{name: "history", calls: "history", rows: "decisions", objects: "Decision"},
+	{name: "import", rows: "import export", objects: "Item"}, // People write files of items for onced import.
+	{name: "routes", rows: "route_list route_claim route_accept gap_end"},
+	{name: "lookups", calls: "questions answer", objects: "Lookup Question"},
+	{name: "erasure", rows: "erase purge"},
 }
 
-var (
-	// commonErrors are the responses that most calls have. The page lists them once.
-	commonErrors = []string{"BadCall", "BadKeyCall", "Unauthenticated", "Forbidden", "RequestTooLarge", "Unavailable"}
-	// diagnostics are the schemas that the page leaves to openapi.yaml. They are long, and serve onced's own commands.
-	diagnostics = []string{"Member", "Encryption", "NodeDiagnosis"}
-)
+// commonErrors are the responses that most calls have. The page lists them once.
+var commonErrors = []string{"BadCall", "BadKeyCall", "Unauthenticated", "Forbidden", "RequestTooLarge", "Unavailable"}
 
 func TestReference(t *testing.T) {
 	p := newPageWriter(t)
@@ -59,9 +55,11 @@ func TestReference(t *testing.T) {
 	reference.Check(t, apiPage, "common errors", p.commonErrors())
 	missing := maps.Clone(p.byID)
 	for _, part := range pageParts {
-		var blocks []string
+		blocks := p.overview(strings.Fields(part.rows))
 		for id := range strings.FieldsSeq(part.calls) {
 			blocks = append(blocks, p.call(p.byID[id])...)
+		}
+		for id := range strings.FieldsSeq(part.calls + " " + part.rows) {
 			delete(missing, id)
 		}
 		for name := range strings.FieldsSeq(part.objects) {
@@ -212,15 +210,36 @@ func (p *pageWriter) codeLinks(response node) string {
 	return alternatives("[`%[1]s`](errors.md#%[1]s)", p.codes(response))
 }
 
+// overview returns a table with a row for each call. The description of a call follows the table if it has several paragraphs.
+func (p *pageWriter) overview(ids []string) (blocks []string) {
+	if len(ids) == 0 {
+		return nil
+	}
+	rows := [][]string{{"Call", "Role", "Description"}}
+	for _, id := range ids {
+		o := p.byID[id]
+		operation := p.root["paths"].(node)[o.path].(node)[strings.ToLower(o.method)].(node)
+		name, rules := "`"+o.method+" "+o.path+"`", prose(operation["description"])
+		if strings.Contains(rules, "\n\n") {
+			blocks, rules = append(blocks, "### "+name, rules), ""
+		}
+		rows = append(rows, []string{name, p.roles(o), prose(operation["summary"], rules)})
+	}
+	return slices.Insert(blocks, 0, reference.Table(rows))
+}
+
+func (p *pageWriter) roles(o described) string {
+	if o.open {
+		return "needs no API token"
+	}
+	return alternatives("`%s`", p.routes[o.path][o.method].right.Names())
+}
+
 // call returns the blocks of a call.
 func (p *pageWriter) call(o described) []string {
 	item := p.root["paths"].(node)[o.path].(node)
 	operation := item[strings.ToLower(o.method)].(node)
-	roles := "none. The call needs no API token."
-	if !o.open {
-		roles = alternatives("`%s`", p.routes[o.path][o.method].right.Names()) + "."
-	}
-	blocks := []string{"### `" + o.method + " " + o.path + "`", prose(operation["summary"]), "**Role:** " + roles, prose(operation["description"])}
+	blocks := []string{"### `" + o.method + " " + o.path + "`", prose(operation["summary"]), "**Role:** " + p.roles(o) + ".", prose(operation["description"])}
 	rows := [][]string{{"Parameter", "Type", "Description"}}
 	for _, parameter := range slices.Concat(list(item["parameters"]), list(operation["parameters"])) {
 		if nameOf(parameter.(node)) == "" {
@@ -263,22 +282,14 @@ func (p *pageWriter) response(id, status string, response node) []string {
 	if p.codes(response) != nil {
 		return []string{text + " The code is " + p.codeLinks(response) + "."}
 	}
-	rows := [][]string{{"Response header", "Type", "Description"}}
-	for _, name := range slices.Sorted(maps.Keys(answerHeaders(response))) {
-		header := answerHeaders(response)[name].(node)
-		rows = append(rows, p.row(id, "`"+name+"`", header["schema"].(node), header["description"], false))
+	schema := response["content"].(node)["application/json"].(node)["schema"].(node)
+	if variants := p.variants(schema); len(variants) == 1 {
+		schema = variants[0].(node)
 	}
-	content, _ := response["content"].(node)
-	body, isJSON := content["application/json"].(node)
-	switch {
-	case len(rows) > 1:
-		return []string{text, reference.Table(rows)}
-	case !isJSON:
-		return []string{text}
-	case p.link(body["schema"].(node)) != "":
-		return []string{text + " See " + p.link(body["schema"].(node)) + "."}
+	if link := p.link(schema); link != "" {
+		return []string{text + " See " + link + "."}
 	}
-	return []string{prose(text, p.follow(body["schema"].(node))["description"]), p.fieldTable("Response field", id, body["schema"].(node))}
+	return []string{prose(text, p.follow(schema)["description"]), p.fieldTable("Response field", id, schema)}
 }
 
 func (p *pageWriter) parameter(parameter node) []string {
@@ -288,11 +299,8 @@ func (p *pageWriter) parameter(parameter node) []string {
 
 // link returns a link to the place that describes a schema, or "" if the schema is shown where it is used.
 func (p *pageWriter) link(schema node) string {
-	switch name := nameOf(schema); {
-	case p.objects[name]:
+	if name := nameOf(schema); p.objects[name] {
 		return "[" + name + "](#" + strings.ToLower(name) + ")"
-	case slices.Contains(diagnostics, name):
-		return "`" + name + "` in [`openapi.yaml`](../httpapi/openapi.yaml)"
 	}
 	return ""
 }
@@ -316,7 +324,7 @@ func (p *pageWriter) fieldTable(header, owner string, schema node) string {
 
 // fields returns a row for each field of a schema, followed by those of its own fields. prefix is the path to the schema.
 func (p *pageWriter) fields(owner, prefix string, schema node) (rows [][]string) {
-	if p.link(schema) != "" {
+	if p.link(schema) != "" || p.variants(schema) != nil {
 		return nil
 	}
 	name, schema := nameOf(schema), p.follow(schema)
@@ -326,7 +334,7 @@ func (p *pageWriter) fields(owner, prefix string, schema node) (rows [][]string)
 		}
 		return p.fields(owner, prefix, items)
 	}
-	for _, part := range slices.Concat(list(schema["allOf"]), list(schema["oneOf"])) {
+	for _, part := range list(schema["allOf"]) {
 		if link := p.link(part.(node)); link != "" {
 			rows = append(rows, []string{"`" + prefix + "…`", link, "All fields of that object."})
 		}
@@ -364,7 +372,7 @@ func (p *pageWriter) row(owner, name string, schema node, description any, requi
 		p.t.Errorf("openapi.yaml: %s of %s has no description", name, owner)
 	}
 	isMissing := func(value any) bool { return !strings.Contains(text, fmt.Sprintf("`%v`", value)) }
-	if values := list(schema["enum"]); slices.ContainsFunc(values, isMissing) {
+	if values := choicesOf(schema); slices.ContainsFunc(values, isMissing) {
 		text += " Can be " + alternatives("`%v`", values) + "."
 	}
 	for _, limit := range [][2]string{{"maximum", " At most %v."}, {"maxItems", " At most %v items."}, {"maxLength", " At most %v bytes."}} {
@@ -386,21 +394,13 @@ func (p *pageWriter) typeOf(schema node) string {
 	if name := cmp.Or(p.link(schema), prose(target["title"])); name != "" {
 		return name
 	}
-	var choices []string
-	for _, choice := range list(target["oneOf"]) {
-		choices = append(choices, prose(p.follow(choice.(node))["type"]))
-	}
-	switch _, isBoolean := target["const"].(bool); {
-	case len(choices) > 0:
-		return alternatives("%s", choices)
+	switch {
+	case nameOf(schema) == "CheckpointObject":
+		return "checkpoint"
 	case target["items"] != nil:
 		return "array of " + p.typeOf(target["items"].(node))
 	case target["format"] == "date-time":
 		return "time"
-	case isBoolean:
-		return "boolean"
-	case target["const"] != nil:
-		return "string"
 	}
 	return cmp.Or(prose(target["type"]), "object")
 }

@@ -1,4 +1,10 @@
 openapi: 3.1.0
+# The schemas use only what code generators handle well; generators_test.go has the rules. Four extensions say the rest:
+#
+#   x-extensible-enum  the values that a field has today; a later release can add more
+#   x-codes            the same for the code of an error response
+#   x-variants         the exact forms of an object whose schema has the fields of all of them
+#   x-also-accepts     other forms that a node accepts in a request
 info:
   title: onced
   version: "1"
@@ -24,6 +30,8 @@ info:
     `GET /problems/{code}` explains each code. After `503 unavailable`, a reserve has not started anything.
     Other calls may have taken effect. Repeat them to find out. Every call with an API token that the cluster stores
     can get this error.
+
+    docs/write-a-client.md has the rules that every client must follow, including a generated one.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -46,18 +54,17 @@ tags:
 
 paths:
   /v1/keys/{key}/reserve:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: reserve
       tags: [holder]
       summary: Request the right to run a key's operation.
       description: |
-        Run the operation only after the response `201`. The call ends if the client disconnects.
+        Run the operation only after the response `201`, whose `outcome` is `reserved`. The call ends if the client disconnects.
 
-        To repeat a reserve whose response was lost, supply the `owner`. An owner that repeats its reserve gets the same
-        token and attempt, a new lease, and `"repeated": true`. This works even after the lease has expired, until another
-        owner takes over, the record is settled, or the holder reports an unknown outcome. If your last try fails, you must
-        cancel the owner (§5.5), because the cluster may have granted the reservation (§3.7).
+        An `owner` that repeats its reserve gets the same token and attempt, a new lease, and `"repeated": true`. This works
+        even after the lease has expired, until another owner takes over, the record is settled, or the holder reports an
+        unknown outcome. The cluster may have granted a reserve whose response was lost (§3.7).
 
         The first reserve of a record sets its `on_lapse`, `retention`, and `tombstone`. The latest reserve sets its
         `route`, `request`, `service`, `timeout`, and `probe_after`.
@@ -77,15 +84,14 @@ paths:
       responses:
         '201':
           description: The key is reserved. Only this caller can run the operation.
-          content: {application/json: {schema: {$ref: '#/components/schemas/Reserved'}}}
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReserveResult', x-variants: [{$ref: '#/components/schemas/Reserved'}]}}}
         '200':
           description: The operation has already happened. Use its stored response.
-          content: {application/json: {schema: {$ref: '#/components/schemas/Replayed'}}}
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReserveResult', x-variants: [{$ref: '#/components/schemas/Replayed'}]}}}
         '202':
           description: |
-            The cluster has a question, which happens only with `lookup` or `pays`. Do not run the operation. Look it up, send
-            the answer, and reserve the key again with a new owner (§5.18).
-          content: {application/json: {schema: {$ref: '#/components/schemas/Asked'}}}
+            The cluster has a question (§5.18), which happens only with `lookup` or `pays`. Do not run the operation.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReserveResult', x-variants: [{$ref: '#/components/schemas/Asked'}]}}}
         '400': {$ref: '#/components/responses/BadKeyCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -94,14 +100,19 @@ paths:
         '429': {$ref: '#/components/responses/Limited'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/complete:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: complete
       tags: [holder]
       summary: Store the operation's response, or report that its outcome is unknown.
-      description: The call can be repeated as long as the record or its tombstone exists. It continues if the client disconnects.
+      description: |
+        The call can be repeated as long as the record or its tombstone exists. It continues if the client disconnects.
+
+        From feature level 11, if the record has `pays`, a response with a 5xx status and without the header `Onced-Outcome`
+        counts as an unknown outcome (§3.19), unless a gateway holds the key. The call then returns `200` with the state
+        `unknown`.
       parameters:
-        - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {const: 'true'}}
+        - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {type: string, enum: ['true']}}
       requestBody:
         required: true
         content:
@@ -121,7 +132,7 @@ paths:
         '413': {$ref: '#/components/responses/ResponseTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/release:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: release
       tags: [holder]
@@ -133,7 +144,7 @@ paths:
         then acts like reporting an unknown outcome, so the record keeps its fingerprint and attempt number. This does not
         apply if the later attempt was reserved with `takeover`.
       parameters:
-        - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {const: 'true'}}
+        - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {type: string, enum: ['true']}}
       requestBody:
         required: true
         content:
@@ -153,7 +164,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/renew:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: renew
       tags: [holder]
@@ -177,7 +188,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/answer:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: answer
       tags: [holder]
@@ -203,7 +214,7 @@ paths:
         '413': {$ref: '#/components/responses/ResponseTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/lookups:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: questions
       tags: [holder]
@@ -215,15 +226,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              required: [name]
-              properties:
-                name: {$ref: '#/components/schemas/Name', description: 'The `name` of the lookup, as in the reserves.'}
-                scope: {$ref: '#/components/schemas/Scope', description: The scope of the keys.}
-                limit: {type: integer, minimum: 1, maximum: 100, default: 8, description: How many questions to return.}
-                operations: {type: boolean, description: Says that `name` is that of a named operation. Each question then offers an operation that is due for a resume (§3.20).}
+            schema: {$ref: '#/components/schemas/QuestionsRequest'}
             examples:
               least: {value: {name: shop/charge}}
       responses:
@@ -243,7 +246,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/resolve:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: resolve
       tags: [operator]
@@ -269,7 +272,7 @@ paths:
         '413': {$ref: '#/components/responses/ResponseTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/allow:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: allow
       tags: [operator]
@@ -292,14 +295,14 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: get
       tags: [reader]
       summary: Get a key's record, including the stored response of a completed one.
       description: The read is linearizable, unless `stale` is `true`.
       parameters:
-        - {name: wait, in: query, description: 'How long to wait for a running operation, up to 60 seconds.', schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
+        - {name: wait, in: query, description: 'How long to wait for a running operation, up to 60 seconds.', schema: {$ref: '#/components/schemas/Duration'}, example: 10s}
         - {name: stale, in: query, description: 'Reads the node''s own table, which can be out of date.', schema: {type: boolean, default: false}, example: true}
       responses:
         '200':
@@ -326,7 +329,7 @@ paths:
         '409': {$ref: '#/components/responses/ForgetRefused'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: list
       tags: [reader]
@@ -345,7 +348,7 @@ paths:
         - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. An unused key that has attempts is listed as `absent`. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
+        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page. A cursor that onced did not issue fails with `400`., schema: {type: string}}
       responses:
         '200':
@@ -356,7 +359,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/search:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: search
       tags: [reader]
@@ -368,7 +371,7 @@ paths:
         - {name: id, in: query, required: true, description: 'A key, one of its parts, or all of its parts with a space between them.', schema: {type: string, minLength: 1, maxLength: 4096}, example: evt_1}
         - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
         - {name: scope, in: query, description: Only this scope. The default is all scopes., schema: {$ref: '#/components/schemas/Scope'}, example: 'body:/id'}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
+        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
         '200':
@@ -379,7 +382,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/history:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: history
       tags: [reader]
@@ -394,7 +397,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/decisions:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: decisions
       tags: [operator]
@@ -403,7 +406,7 @@ paths:
       parameters:
         - {name: id, in: query, description: 'Only the decisions about the keys of this ID, as in a search. A page can then be empty and have a `next_cursor`.', schema: {type: string, minLength: 1, maxLength: 4096}, example: evt_1}
         - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
+        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
         '200':
@@ -414,7 +417,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/redis/markers:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: marker_list
       tags: [reader]
@@ -430,7 +433,7 @@ paths:
         - {name: prefix, in: query, description: 'Only keys that start with this text, which is percent-encoded like them.', schema: {type: string}, example: 'idem:'}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
+        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
         '200':
@@ -463,7 +466,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/erase:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: erase
       tags: [operator]
@@ -487,10 +490,10 @@ paths:
                 type: object
                 required: [records, open, values, already_erased, tenants, external, next_cursor]
                 properties:
-                  records: {type: integer, description: The number of records.}
-                  open: {type: integer, description: How many of the records are running or unknown.}
-                  values: {type: integer, description: The number of values of the Redis port.}
-                  already_erased: {type: integer, description: How many records and values had been erased before.}
+                  records: {type: integer, format: int64, description: The number of records.}
+                  open: {type: integer, format: int64, description: How many of the records are running or unknown.}
+                  values: {type: integer, format: int64, description: The number of values of the Redis port.}
+                  already_erased: {type: integer, format: int64, description: How many records and values had been erased before.}
                   tenants: {type: array, items: {type: string}, description: The tenants of these records and values.}
                   external:
                     description: The bodies outside of the cluster that stay readable. Delete them where they are stored.
@@ -507,14 +510,14 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/purge:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: purge
       tags: [operator]
       summary: List the nodes whose files may still have erased content.
       description: After an erasure, repeat the call until the list is empty, or each node in it is `down` or `stuck`.
       parameters:
-        - {name: wait, in: query, description: 'How long to wait for the nodes that are still working, from 1 to 60 seconds.', schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
+        - {name: wait, in: query, description: 'How long to wait for the nodes that are still working, from 1 to 60 seconds.', schema: {$ref: '#/components/schemas/Duration'}, example: 10s}
       responses:
         '200':
           description: The list is empty once the content has left all nodes.
@@ -540,7 +543,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/import:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: import
       tags: [operator]
@@ -567,12 +570,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              properties:
-                items: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Item'}, description: The records and values.}
-                routes: {type: array, maxItems: 200, items: {$ref: '#/components/schemas/RouteState'}, description: The `routes` of an export (§3.11).}
+            schema: {$ref: '#/components/schemas/ImportRequest'}
             examples:
               completed: {summary: 'This body imports one completed record:', value: {items: [{tenant: acme, key: order-42, response: {status: 201, body: charged}}]}}
               unknown: {value: {items: [{tenant: acme, key: order-43, state: unknown}]}}
@@ -586,16 +584,17 @@ paths:
                 type: object
                 required: [outcomes]
                 properties:
-                  outcomes: {type: array, items: {type: string, enum: [added, updated, present, expired, conflict, quota_exceeded]}, description: 'The outcome of each item, in the order of the items.'}
+                  outcomes: {type: array, items: {type: string, x-extensible-enum: [added, updated, present, expired, conflict, quota_exceeded]}, description: 'The outcome of each item, in the order of the items.'}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '413':
           description: The body or an item is too large. Nothing was changed.
-          content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_too_large, response_too_large]}}}]}}}
+          x-codes: [request_too_large, response_too_large]
+          content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/export:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: export
       tags: [operator]
@@ -622,7 +621,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/routes:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: route_list
       tags: [operator]
@@ -646,19 +645,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              properties:
-                routes:
-                  description: The claims.
-                  type: array
-                  items:
-                    allOf:
-                      - {$ref: '#/components/schemas/Route'}
-                      - required: [purpose]
-                        properties:
-                          purpose: {type: string, enum: [use, start, reload, wait, withdraw], description: 'The gateway runs with the route (`use`), has just started with it (`start`), wants to switch to it (`reload`), waits for an operator to accept it (`wait`), or no longer waits (`withdraw`).'}
+            schema: {$ref: '#/components/schemas/RouteClaimRequest'}
             examples:
               one: {value: {routes: [{service: payments, name: POST /charge, match: POST /charge, settings: [{name: scope, value: account}], purpose: use}]}}
       responses:
@@ -671,7 +658,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/routes/accept:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: route_accept
       tags: [operator]
@@ -681,13 +668,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              required: [digests]
-              properties:
-                digests: {type: array, items: {type: string}, description: The digests of the new settings.}
-                dry_run: {type: boolean, description: Only counts the keys that the settings would hide.}
+            schema: {$ref: '#/components/schemas/RouteAcceptRequest'}
             examples:
               count: {value: {digests: [k3v9q2xa], dry_run: true}}
       responses:
@@ -709,7 +690,7 @@ paths:
                         route: {$ref: '#/components/schemas/RouteState', description: The route with its new settings.}
                         changes: {type: array, items: {type: string}, description: The names of the settings that change.}
                         protected: {type: boolean, description: The route's lookup can find the operations of the hidden keys.}
-                        hidden_keys: {type: integer, description: How many live keys the settings hide. Only a dry run counts them.}
+                        hidden_keys: {type: integer, format: int64, description: How many live keys the settings hide. Only a dry run counts them.}
                         at_least: {type: boolean, description: The time ran out before all keys were counted.}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -717,7 +698,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/gap/end:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: gap_end
       tags: [operator]
@@ -727,12 +708,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              properties:
-                digests: {type: array, items: {type: string}, description: The digests of the routes whose gaps end.}
-                all: {type: boolean, description: 'Ends all gaps, including that of the whole cluster.'}
+            schema: {$ref: '#/components/schemas/GapEndRequest'}
             examples:
               all: {value: {all: true}}
               one: {value: {digests: [k3v9q2xa]}}
@@ -746,7 +722,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/tokens:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: token_list
       tags: [admin]
@@ -768,16 +744,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              required: [name, roles]
-              properties:
-                name: {type: string, description: 'The name of the token, as the audit log shows it.'}
-                roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
-                tenant: {type: string, description: Required for the role `client`. It limits the role `support` to one tenant.}
-                expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
-                token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
+            schema: {$ref: '#/components/schemas/TokenCreateRequest'}
             examples:
               one: {value: {name: bob, roles: [support], tenant: acme, expires_in: 90d}}
       responses:
@@ -790,7 +757,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/tokens/revoke:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: token_revoke
       tags: [admin]
@@ -800,14 +767,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              required: [names]
-              properties:
-                names: {type: array, items: {type: string}, description: The names of the tokens.}
-                force: {type: boolean, description: Also revokes the last token with the role `admin`.}
-                reason: {type: string, description: 'Why, for the audit log.'}
+            schema: {$ref: '#/components/schemas/TokenRevokeRequest'}
             examples:
               one: {value: {names: [shop], reason: leaked}}
       responses:
@@ -820,7 +780,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/tokens/confirm:
-    parameters: [{$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: token_confirm
       tags: [admin]
@@ -830,12 +790,7 @@ paths:
         required: true
         content:
           application/json:
-            schema:
-              type: object
-              additionalProperties: false
-              properties:
-                names: {type: array, items: {type: string}, description: The names of the tokens.}
-                all: {type: boolean, description: Confirms all suspended tokens.}
+            schema: {$ref: '#/components/schemas/TokenConfirmRequest'}
             examples:
               one: {value: {names: [shop]}}
       responses:
@@ -848,7 +803,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/batch:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: batch
       tags: [holder]
@@ -877,8 +832,9 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/whoami:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: whoami
       tags: [node]
@@ -890,8 +846,9 @@ paths:
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/cluster:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: cluster
       tags: [node]
@@ -903,8 +860,9 @@ paths:
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/cluster/diagnosis:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: diagnosis
       tags: [admin]
@@ -923,8 +881,9 @@ paths:
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/events:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: events
       tags: [node]
@@ -949,7 +908,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/reports:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: report
       tags: [node]
@@ -970,8 +929,9 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/cluster/members:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: member_add
       tags: [admin]
@@ -983,7 +943,7 @@ paths:
         required: true
         content:
           application/json:
-            schema: {$ref: '#/components/schemas/NewMember'}
+            schema: {$ref: '#/components/schemas/MemberAddRequest'}
             examples:
               learner: {value: {id: n4, address: '10.0.0.4:8481'}}
       responses:
@@ -1000,6 +960,7 @@ paths:
     parameters:
       - {$ref: '#/components/parameters/tenant'}
       - {$ref: '#/components/parameters/requestID'}
+      - {$ref: '#/components/parameters/cluster'}
       - {name: id, in: path, required: true, description: 'The node''s name (`--node-id`).', schema: {type: string, minLength: 1, maxLength: 64}, example: n4}
     delete:
       operationId: member_remove
@@ -1018,7 +979,7 @@ paths:
         '409': {$ref: '#/components/responses/MembershipRefused'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/backup:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: backup
       tags: [admin]
@@ -1033,15 +994,15 @@ paths:
         '200':
           description: The backup.
           headers:
-            Onced-Backup-Index: {description: The backup contains at least all log entries up to this index., schema: {type: integer, minimum: 0}}
+            Onced-Backup-Index: {description: The backup contains at least all log entries up to this index., schema: {type: integer, format: int64, minimum: 0}}
             Onced-Backup-Cluster: {description: The ID of the cluster., schema: {type: string}}
-          content: {application/octet-stream: {schema: {}}}
+          content: {application/octet-stream: {schema: {type: string, format: binary}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /debug/pprof/{name}:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: profile
       tags: [admin]
@@ -1049,17 +1010,17 @@ paths:
       description: A node records one CPU profile and one trace at a time, and returns `503` for a second one. The call is audited.
       parameters:
         - {name: name, in: path, required: true, description: The kind of profile. `profile` is the CPU profile., schema: {type: string, enum: [profile, trace, heap, allocs, goroutine]}, example: trace}
-        - {name: seconds, in: query, description: "How long to record `profile` (by default 30) or `trace` (by default 1).", schema: {type: integer, minimum: 1, maximum: 60}, example: 1}
+        - {name: seconds, in: query, description: "How long to record `profile` (by default 30) or `trace` (by default 1).", schema: {type: integer, format: int32, minimum: 1, maximum: 60}, example: 1}
       responses:
         '200':
           description: The profile.
-          content: {application/octet-stream: {schema: {}}}
+          content: {application/octet-stream: {schema: {type: string, format: binary}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /metrics:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: metrics
       tags: [node]
@@ -1072,6 +1033,7 @@ paths:
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /healthz:
     get:
       operationId: healthz
@@ -1082,7 +1044,7 @@ paths:
       responses:
         '200':
           description: The process is running.
-          content: {application/json: {schema: {type: object, required: [status], properties: {status: {const: ok}}}}}
+          content: {application/json: {schema: {type: object, required: [status], properties: {status: {type: string, x-extensible-enum: [ok]}}}}}
   /readyz:
     get:
       operationId: readyz
@@ -1093,7 +1055,7 @@ paths:
       responses:
         '200':
           description: The node is ready.
-          content: {application/json: {schema: {type: object, required: [status], properties: {status: {const: ready}}}}}
+          content: {application/json: {schema: {type: object, required: [status], properties: {status: {type: string, x-extensible-enum: [ready]}}}}}
         '503': {$ref: '#/components/responses/Unavailable'}
   /problems/:
     get:
@@ -1115,7 +1077,8 @@ paths:
         '200': {$ref: '#/components/responses/Page'}
         '404':
           description: No error has this name.
-          content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [invalid_request]}}}]}}}
+          x-codes: [invalid_request]
+          content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
   /openapi.yaml:
     get:
       operationId: openapi
@@ -1165,6 +1128,13 @@ components:
       description: An ID for the request in the node's log. The response has the same header. The default is a random ID.
       schema: {type: string, pattern: '^[A-Za-z0-9._:@/+=-]{1,128}$'}
       example: req-1
+    cluster:
+      name: Onced-Cluster
+      in: header
+      description: |
+        The ID of the cluster that the call is meant for. A node of another cluster does nothing, responds with
+        `503 unavailable` and its own `cluster`, and closes the connection.
+      schema: {type: string}
   responses:
     Settled:
       description: The record, without its stored response.
@@ -1174,86 +1144,106 @@ components:
       content: {text/html: {schema: {type: string}}, text/plain: {schema: {type: string}}}
     BadKeyCall:
       description: The key in the path, or another part of the request, is invalid. Nothing was changed.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [idempotency_key_invalid, invalid_request]}}}]}}}
+      x-codes: [idempotency_key_invalid, invalid_request]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     BadCall:
       description: The request is invalid. Nothing was changed.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [invalid_request]}}}]}}}
+      x-codes: [invalid_request]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     Unauthenticated:
       description: The API token is missing or not valid. The error does not reveal whether a key exists.
-      headers: {WWW-Authenticate: {schema: {const: Bearer}}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [unauthenticated]}}}]}}}
+      headers: {WWW-Authenticate: {schema: {type: string, x-extensible-enum: [Bearer]}}}
+      x-codes: [unauthenticated]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     Forbidden:
       description: The API token does not allow this call. The error does not reveal whether a key exists.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [forbidden]}}}]}}}
+      x-codes: [forbidden]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     NotFound:
       description: The key has no record.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [key_not_found]}}}]}}}
+      x-codes: [key_not_found]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     ReserveRefused:
       description: The key cannot be reserved. The caller must not start the operation.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done, operation_pending, payment_canceled]}}}]}}}
+      x-codes: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done, operation_pending, payment_canceled]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     HolderRefused:
       description: The caller no longer holds the reservation, or the record is already completed.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed]}}}]}}}
+      x-codes: [stale_token, already_completed]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     CompleteRefused:
       description: The caller no longer holds the reservation, the record is already completed, or one of its steps is running or unknown.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed, request_in_progress, outcome_unknown]}}}]}}}
+      x-codes: [stale_token, already_completed, request_in_progress, outcome_unknown]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     AnswerRefused:
       description: The question has been answered, or is no longer the latest.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token]}}}]}}}
+      x-codes: [stale_token]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     RenewRefused:
       description: |
         The caller no longer holds the reservation, the record is already completed, its outcome was reported as unknown, or
         the settings of its route are retired (§3.12).
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed, outcome_unknown, route_changed]}}}]}}}
+      x-codes: [stale_token, already_completed, outcome_unknown, route_changed]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     ResolveRefused:
       description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, or one of its steps is unknown.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, already_completed, stale_token, outcome_unknown]}}}]}}}
+      x-codes: [request_in_progress, already_completed, stale_token, outcome_unknown]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     AllowRefused:
       description: The record is not settled, or has another token.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, outcome_unknown, stale_token]}}}]}}}
+      x-codes: [request_in_progress, outcome_unknown, stale_token]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     MarkerChanged:
       description: The application has set the key again.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token]}}}]}}}
+      x-codes: [stale_token]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     ForgetRefused:
       description: The record is not settled (see `force`), or another attempt has taken over.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, outcome_unknown, stale_token]}}}]}}}
+      x-codes: [request_in_progress, outcome_unknown, stale_token]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     MembershipRefused:
       description: The change would harm the cluster, or it contradicts the current membership. Nothing was changed.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [invalid_request]}}}]}}}
+      x-codes: [invalid_request]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     NoMember:
       description: The cluster has no member with this name.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [invalid_request]}}}]}}}
+      x-codes: [invalid_request]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     RequestTooLarge:
       description: The body is too large. Nothing was changed.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_too_large]}}}]}}}
+      x-codes: [request_too_large]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     ResponseTooLarge:
       description: The response is too large to store. Nothing was changed, so a holder keeps its reservation.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [response_too_large]}}}]}}}
+      x-codes: [response_too_large]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     Limited:
       description: The tenant exceeds its rate or its number of keys. Nothing was changed.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [rate_limited, quota_exceeded]}}}]}}}
+      x-codes: [rate_limited, quota_exceeded]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     Unavailable:
       description: |
         The cluster could not process the call in time. After a reserve, the caller must not start the operation. Other
         calls may have taken effect, so repeat them (§3.7).
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [unavailable]}}}]}}}
+      x-codes: [unavailable]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
   headers:
     RetryAfter:
       description: When to send the request again, in seconds. The same value as `retry_after`.
-      schema: {type: integer, minimum: 1}
+      schema: {type: integer, format: int64, minimum: 1}
   schemas:
     Scope: {title: scope, type: string, maxLength: 255, pattern: '^[ -~]*$', description: A string of up to 255 bytes of printable ASCII. It names a part of a tenant's keys.}
     Duration: {title: duration, type: string, description: 'A string such as `"30s"`, `"1h30m"`, or `"30d"`.', examples: [30s, 24h, 1h30m]}
-    Wait: {$ref: '#/components/schemas/Duration', description: At most 60 seconds.}
-    Time: {title: time, type: string, format: date-time, pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$', description: 'A string in RFC 3339, in UTC with milliseconds, such as `"2026-01-02T12:00:00.000Z"`.'}
-    Token: {title: fencing token, type: integer, minimum: 1, maximum: 9007199254740991, description: A positive integer below 2^53. It identifies one reservation (§3.2) or one question.}
+    Time: {title: time, type: string, format: date-time, description: 'A string in RFC 3339, in UTC with milliseconds, such as `"2026-01-02T12:00:00.000Z"`.'}
+    Token: {title: fencing token, type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: A positive integer below 2^53. It identifies one reservation (§3.2) or one question.}
     Checkpoint: {title: checkpoint, description: Any JSON value of up to 4 KiB.}
+    CheckpointObject: {type: object, x-also-accepts: [{$ref: '#/components/schemas/Checkpoint'}], description: A checkpoint in a request.}
     Code:
       type: string
-      enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
+      x-extensible-enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
         outcome_unknown, key_expired, stale_token, already_completed, response_too_large, request_too_large, rate_limited, quota_exceeded, response_not_kept,
         upstream_unavailable, unavailable, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done,
         operation_pending, payment_canceled]
@@ -1264,19 +1254,20 @@ components:
       properties:
         type: {type: string, pattern: '^/problems/[a-z_]+$', description: 'The path of a page that explains the code: `/problems/{code}` on a node. A gateway uses `/.onced/problems/{code}`.'}
         title: {type: string, description: A summary of the code.}
-        status: {type: integer, description: The HTTP status.}
+        status: {type: integer, format: int32, description: The HTTP status.}
         detail: {type: string, description: What happened in this case.}
         code: {$ref: '#/components/schemas/Code', description: Identifies the error for programs.}
-        retry: {type: string, enum: [fix, same_key, stop], description: 'The retry advice: `fix` the request, send it again with the `same_key`, or `stop`.'}
-        retry_after: {type: integer, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The header `Retry-After` has the same value.'}
+        retry: {type: string, x-extensible-enum: [fix, same_key, stop], description: 'The retry advice: `fix` the request, send it again with the `same_key`, or `stop`.'}
+        retry_after: {type: integer, format: int64, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The header `Retry-After` has the same value.'}
         record: {$ref: '#/components/schemas/Record', description: 'The record that caused the error, without its response. A gateway never shows it to clients.'}
-        cluster:
-          description: The node's own cluster, if the request names another one in `Onced-Cluster`.
-          type: object
-          required: [id, members]
-          properties:
-            id: {type: string, description: The ID of that cluster.}
-            members: {type: integer, description: The number of its members.}
+        cluster: {$ref: '#/components/schemas/ProblemCluster'}
+    ProblemCluster:
+      description: The node's own cluster, if the request names another one in `Onced-Cluster`.
+      type: object
+      required: [id, members]
+      properties:
+        id: {type: string, description: The ID of that cluster.}
+        members: {type: integer, format: int64, description: The number of its members.}
     Reserve:
       type: object
       additionalProperties: false
@@ -1284,11 +1275,11 @@ components:
       properties:
         fingerprint: {type: string, description: 'Identifies the content of the request, in up to 256 bytes. It is compared as is, and can be `""`. A reserve with another fingerprint is a conflict (§3.6).'}
         owner: {type: string, description: 'A nonce of up to 64 bytes, new for every attempt (§3.7). By default, the node generates one.'}
-        lease: {$ref: '#/components/schemas/Duration', default: 30s, description: 'How long the reservation is valid without a renewal, from 100 milliseconds to 24 hours.'}
-        retention: {$ref: '#/components/schemas/Duration', default: 24h, description: 'How long the record is kept after its completion, from 1 second to 400 days.'}
-        tombstone: {$ref: '#/components/schemas/Duration', default: 0s, description: 'How long the key is refused after the retention, up to 400 days.'}
-        on_lapse: {type: string, enum: [hold, retry], default: hold, description: 'What happens when the lease expires (§2.1). With `hold`, the record becomes unknown. With `retry`, the next reserve takes over.'}
-        wait: {$ref: '#/components/schemas/Wait', default: 0s, description: 'How long a duplicate waits for the running operation, or a new key for its guard, up to 60 seconds. After waiting, the reserve is treated as if it had just arrived.'}
+        lease: {$ref: '#/components/schemas/Duration', description: 'How long the reservation is valid without a renewal, from 100 milliseconds to 24 hours. The default is `30s`.'}
+        retention: {$ref: '#/components/schemas/Duration', description: 'How long the record is kept after its completion, from 1 second to 400 days. The default is `24h`.'}
+        tombstone: {$ref: '#/components/schemas/Duration', description: 'How long the key is refused after the retention, up to 400 days. The default is `0s`.'}
+        on_lapse: {type: string, enum: [hold, retry], description: 'What happens when the lease expires (§2.1). With `hold`, the record becomes unknown. With `retry`, the next reserve takes over. The default is `hold`.'}
+        wait: {$ref: '#/components/schemas/Duration', description: 'How long a duplicate waits for the running operation, or a new key for its guard, up to 60 seconds. After waiting, the reserve is treated as if it had just arrived. The default is `0s`.'}
         takeover: {$ref: '#/components/schemas/Token', description: The token of an `unknown` record whose operation never happened. The reserve then starts the next attempt.}
         route: {type: string, description: "The kind of operation, such as `POST /accounts/{account}/charge`, for lists and metrics. At most 256 bytes."}
         request: {type: string, description: "The method and URL of the request without its query, such as `POST https://api.example.com/accounts/7/charge`. At most 1 KiB."}
@@ -1312,7 +1303,7 @@ components:
         An object with up to 8 labels, such as `{"order": "A-1042"}`. Each value is a string of 1 to 255 bytes, or an
         integer, which is the same as its digits in a string.
       type: object
-      additionalProperties: {oneOf: [{type: string, minLength: 1, maxLength: 255}, {type: integer}]}
+      additionalProperties: {type: string, minLength: 1, maxLength: 255, x-also-accepts: [{type: integer}]}
     NamedOperation:
       description: |
         Makes this a named operation, which any process with its name can resume (§3.20). The node then computes the
@@ -1332,20 +1323,23 @@ components:
       required: [order]
       properties:
         order:
-          description: The number of the order, or an array of up to four parts, each a string or an integer.
-          oneOf: [{type: string}, {type: integer}, {type: array, items: {oneOf: [{type: string}, {type: integer}]}}]
-        name: {$ref: '#/components/schemas/Name', description: The name within which the order is unique., default: payment}
+          description: 'The one to four parts of the order''s number. A part can also be an integer, and a single part needs no array, so `["7"]`, `"7"`, and `7` are the same order.'
+          type: array
+          items: {type: string, x-also-accepts: [{type: integer}]}
+          x-also-accepts: [{type: string}, {type: integer}]
+        name: {$ref: '#/components/schemas/Name', description: The name within which the order is unique. The default is `payment`.}
         proof: {type: boolean, description: 'Declares that the lookup misses no charge, because it asks the provider, or because the operation records its intent first.'}
         probes: {type: boolean, description: Says that the caller looks up an unknown outcome of this key by itself. The reserve of such a key then fails with `outcome_unknown`.}
         within: {$ref: '#/components/schemas/Duration', description: 'For the step that pays: how long after the call of its named operation a resume may still start the step (§3.20). The default is `1h`.'}
-        answer:
-          description: The answer to a question about the order.
-          type: object
-          additionalProperties: false
-          required: [status]
-          properties:
-            token: {$ref: '#/components/schemas/Token', description: The token of the question.}
-            status: {type: string, enum: [paid, unpaid, failed, pending, unknown, denied], description: 'What the lookup says: `paid`, `unpaid`, `failed`, or `pending`. Send `unknown` if the lookup has failed, and `denied` if the service hides the order from this caller.'}
+        answer: {$ref: '#/components/schemas/PaymentAnswer'}
+    PaymentAnswer:
+      description: The answer to a question about the order.
+      type: object
+      additionalProperties: false
+      required: [status]
+      properties:
+        token: {$ref: '#/components/schemas/Token', description: The token of the question.}
+        status: {type: string, enum: [paid, unpaid, failed, pending, unknown, denied], description: 'What the lookup says: `paid`, `unpaid`, `failed`, or `pending`. Send `unknown` if the lookup has failed, and `denied` if the service hides the order from this caller.'}
     OrderGuard:
       description: The order of a payment (§3.19), as a record or an item shows it.
       type: object
@@ -1359,18 +1353,16 @@ components:
         `paid` if that answer about the order has completed the record, which then never replays. `failed` if the record no
         longer blocks its order.
       type: string
-      enum: [paid, failed]
+      x-extensible-enum: [paid, failed]
     Guard:
-      description: A guard (§3.16) is either the name of a label, or an object with these fields.
-      oneOf:
-        - {$ref: '#/components/schemas/LabelName'}
-        - type: object
-          additionalProperties: false
-          required: [label]
-          properties:
-            label: {$ref: '#/components/schemas/LabelName', description: The label whose value the guard compares.}
-            name: {type: string, description: 'Only records whose guard has the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
-            across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the role `gateway` or `operator`.'}
+      description: A guard (§3.16). A request can also have just the name of the label in its place.
+      x-also-accepts: [{$ref: '#/components/schemas/LabelName'}]
+      type: object
+      required: [label]
+      properties:
+        label: {$ref: '#/components/schemas/LabelName', description: The label whose value the guard compares.}
+        name: {type: string, description: 'Only records whose guard has the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
+        across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the role `gateway` or `operator`.'}
     ErasedLabels:
       description: Replaces `labels` after an erasure. It has the digest of each value, by the label's name.
       type: object
@@ -1399,18 +1391,16 @@ components:
         token: {$ref: '#/components/schemas/Token', description: Changes the record only if it still has this token.}
     Lookup:
       description: |
-        In a reserve, this object says that the caller can ask its service whether the operation has happened. It can be
-        empty.
+        In a reserve, this object says that the caller can ask its service whether the operation has happened.
+        All its fields are optional.
       type: object
-      additionalProperties: false
       properties:
         name: {$ref: '#/components/schemas/Name', description: Callers with this name get questions about the key in the background.}
         account: {type: string, description: 'The account, in up to 1 KiB. Each question hands it back.'}
-        by_account: {type: boolean, description: The lookup never finds the operation of another account.}
+        by_account: {type: boolean, description: 'The lookup never finds the operation of another account. Callers without accounts must set it too. Without it, an operation that the lookup finds during a gap stays unknown until an operator settles it (§3.13).'}
     Step:
       description: Identifies a step (§3.14), and the operation that it belongs to.
       type: object
-      additionalProperties: false
       required: [name, key]
       properties:
         name: {$ref: '#/components/schemas/Name', description: The name of the step.}
@@ -1421,8 +1411,8 @@ components:
       type: object
       required: [outcome, replayed, question]
       properties:
-        outcome: {const: lookup}
-        replayed: {const: false}
+        outcome: {type: string, const: lookup}
+        replayed: {type: boolean, x-extensible-enum: [false], description: Always `false`.}
         question: {$ref: '#/components/schemas/Question', description: What to look up.}
     Question:
       description: |
@@ -1435,11 +1425,11 @@ components:
         scope: {type: string, description: 'Together, they identify the record.'}
         key: {type: string, description: 'Together, they identify the record.'}
         token: {$ref: '#/components/schemas/Token', description: Identifies the question in its answer.}
-        attempt: {type: integer, minimum: 0, description: 'The number of the unknown attempt, or 0 for an unused key during a gap.'}
+        attempt: {type: integer, format: int64, minimum: 0, description: 'The number of the unknown attempt, or 0 for an unused key during a gap.'}
         account: {type: string, description: As in the reserve.}
         request: {type: string, description: As in the reserve.}
         within: {$ref: '#/components/schemas/Duration', description: The time limit of the lookup.}
-        order: {type: boolean, description: 'The question is about the order of `pays` (§3.19). Answer it in the next reserve, with `"answer": {"token": 18, "status": "unpaid"}` in its `pays`.'}
+        order: {type: boolean, description: 'The question is about the order of `pays` (§3.19). Its answer is the `pays.answer` of the next reserve.'}
         input: {type: string, description: 'The question offers a named operation with this input (§3.20). Send no answer. Instead, reserve the key with `"operation": {"name": "shop/checkout", "resume": 18}`.'}
     Answer:
       type: object
@@ -1459,21 +1449,20 @@ components:
         type: object
         required: [number, outcome]
         properties:
-          number: {type: integer, minimum: 0, description: The number of the attempt. It keeps counting after a release. 0 is an attempt from before a gap.}
-          operation_attempt: {type: integer, description: "For a step, the number of the operation's attempt that ran it."}
+          number: {type: integer, format: int64, minimum: 0, description: The number of the attempt. It keeps counting after a release. 0 is an attempt from before a gap.}
+          operation_attempt: {type: integer, format: int64, description: "For a step, the number of the operation's attempt that ran it."}
           started_at: {$ref: '#/components/schemas/Time', description: When the attempt started.}
           unknown_at: {$ref: '#/components/schemas/Time', description: When its outcome became unknown.}
           unknown_reason: {type: string, description: Why its outcome became unknown.}
-          outcome: {type: string, enum: [running, unknown, executed, not_executed], description: What is known about the attempt.}
-          settled_by: {type: string, enum: [holder, lookup, operator], description: Who settled it.}
+          outcome: {type: string, x-extensible-enum: [running, unknown, executed, not_executed], description: What is known about the attempt.}
+          settled_by: {type: string, x-extensible-enum: [holder, lookup, operator], description: Who settled it.}
           settled_at: {$ref: '#/components/schemas/Time', description: When it was settled.}
     Response:
       description: The response of an operation, as the cluster stores and replays it.
       type: object
-      additionalProperties: false
       required: [status]
       properties:
-        status: {type: integer, minimum: 100, maximum: 599, description: 'The HTTP status, at least 100.'}
+        status: {type: integer, format: int32, minimum: 100, maximum: 599, description: 'The HTTP status, at least 100.'}
         headers: {type: array, items: {type: array, items: {type: string}}, description: 'Pairs of a name and a value. A value that is not valid UTF-8 is encoded in base64, and its pair has `"base64"` as a third element.'}
         body: {type: string, description: 'The body, if it is UTF-8.'}
         body_base64: {type: string, contentEncoding: base64, description: 'The body, if it is not UTF-8. A call can send any body in this form.'}
@@ -1487,7 +1476,7 @@ components:
       properties:
         token: {$ref: '#/components/schemas/Token', description: The token of the reservation.}
         response: {$ref: '#/components/schemas/Response', description: The response that duplicates get.}
-        outcome: {const: unknown, description: '`unknown` reports that the operation may have happened.'}
+        outcome: {type: string, enum: [unknown], description: '`unknown` reports that the operation may have happened.'}
         reason: {type: string, description: Why the outcome is unknown. At most 1 KiB.}
         stop: {type: boolean, description: 'With an unknown outcome, passes a named operation on (§3.20).'}
         retention: {$ref: '#/components/schemas/Duration', description: Replaces the retention of the record.}
@@ -1505,7 +1494,7 @@ components:
       properties:
         token: {$ref: '#/components/schemas/Token', description: The token of the reservation.}
         lease: {$ref: '#/components/schemas/Duration', description: The length of the new lease. The default is the length of the previous one.}
-        checkpoint: {$ref: '#/components/schemas/Checkpoint', description: The progress so far. The reservation of the next attempt contains it.}
+        checkpoint: {$ref: '#/components/schemas/CheckpointObject', description: The progress so far. The reservation of the next attempt contains it.}
     Resolve:
       type: object
       additionalProperties: false
@@ -1552,7 +1541,7 @@ components:
         takeover: {$ref: '#/components/schemas/Token'}
         token: {$ref: '#/components/schemas/Token'}
         response: {$ref: '#/components/schemas/Response'}
-        outcome: {const: unknown}
+        outcome: {type: string, enum: [unknown]}
         reason: {type: string}
         stop: {type: boolean}
         route: {type: string}
@@ -1563,24 +1552,47 @@ components:
         lookup: {$ref: '#/components/schemas/Lookup'}
         steps: {type: boolean}
         step: {$ref: '#/components/schemas/Step'}
-        labels: {$ref: '#/components/schemas/Labels'}
+        labels: {type: object} # With Labels, a Java client would send an empty map, which only a reserve accepts.
         once_per: {$ref: '#/components/schemas/Guard'}
         one_at_a_time: {$ref: '#/components/schemas/Guard'}
         pays: {$ref: '#/components/schemas/Payment'}
         operation: {$ref: '#/components/schemas/NamedOperation'}
         observe_guards: {type: boolean}
+        checkpoint: {$ref: '#/components/schemas/CheckpointObject'}
+    ReserveResult:
+      description: The result of a reserve. Depending on its `outcome`, it has the fields of `Reserved`, `Replayed`, or `Asked`.
+      type: object
+      required: [outcome, replayed]
+      properties:
+        outcome: {type: string, x-extensible-enum: [reserved, replayed, lookup], description: 'Run the operation only after `reserved`. After `replayed`, use the `response`. After `lookup`, answer the `question`.'}
+        replayed: {type: boolean, description: 'Whether the `outcome` is `replayed`. It is also false for a question, so it is no permission to run.'}
+        repeated: {type: boolean}
+        key: {type: string}
+        token: {$ref: '#/components/schemas/Token'}
+        owner: {type: string}
+        attempt: {type: integer, format: int64}
+        lease: {$ref: '#/components/schemas/Duration'}
+        lease_expires_at: {$ref: '#/components/schemas/Time'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
+        gap_quiet_at: {$ref: '#/components/schemas/Time'}
+        step_seed: {type: string}
+        steps: {type: array, items: {type: string}}
+        would_refuse: {type: string}
+        response: {$ref: '#/components/schemas/Response'}
+        completed_at: {$ref: '#/components/schemas/Time'}
+        expires_at: {$ref: '#/components/schemas/Time'}
+        question: {$ref: '#/components/schemas/Question'}
     Reserved:
       type: object
       required: [outcome, replayed, repeated, key, token, owner, attempt, lease, lease_expires_at]
       properties:
-        outcome: {const: reserved}
-        replayed: {const: false}
+        outcome: {type: string, const: reserved}
+        replayed: {type: boolean, x-extensible-enum: [false], description: Always `false`.}
         repeated: {type: boolean, description: Whether this owner already had the reservation.}
         key: {type: string, description: The key.}
         token: {$ref: '#/components/schemas/Token', description: 'Proves the reservation in a complete, a release, or a renew.'}
         owner: {type: string, description: 'The owner that the caller supplied, or that the node generated.'}
-        attempt: {type: integer, minimum: 1, description: 'The number of the attempt: 1, plus 1 for each takeover.'}
+        attempt: {type: integer, format: int64, minimum: 1, description: 'The number of the attempt: 1, plus 1 for each takeover.'}
         lease: {$ref: '#/components/schemas/Duration', description: The length of the lease.}
         lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires.}
         checkpoint: {$ref: '#/components/schemas/Checkpoint', description: What an earlier attempt stored with a renew.}
@@ -1592,8 +1604,8 @@ components:
       type: object
       required: [outcome, replayed, response, completed_at]
       properties:
-        outcome: {const: replayed}
-        replayed: {const: true}
+        outcome: {type: string, const: replayed}
+        replayed: {type: boolean, x-extensible-enum: [true], description: Always `true`.}
         response: {$ref: '#/components/schemas/Response', description: The stored response.}
         completed_at: {$ref: '#/components/schemas/Time', description: When the record was completed.}
         expires_at: {$ref: '#/components/schemas/Time', description: When the retention ends. Missing only for a step whose operation is not completed.}
@@ -1615,9 +1627,9 @@ components:
         key: {type: string, description: 'Together, they identify the record.'}
         scope: {type: string, description: 'Together, they identify the record.'}
         tenant: {type: string, description: 'Together, they identify the record.'}
-        state: {type: string, enum: [absent, in_progress, completed, unknown, expired], description: The state (§2.1).}
+        state: {type: string, x-extensible-enum: [absent, in_progress, completed, unknown, expired], description: The state (§2.1).}
         fingerprint: {type: string, description: The fingerprint of the request that first used the key.}
-        attempt: {type: integer, minimum: 1, description: 'The number of the attempt: 1, plus 1 for each takeover.'}
+        attempt: {type: integer, format: int64, minimum: 1, description: 'The number of the attempt: 1, plus 1 for each takeover.'}
         token: {$ref: '#/components/schemas/Token', description: The token of the latest reservation.}
         owner: {type: string, description: The owner of the latest reservation.}
         route: {type: string, description: As in the latest reserve.}
@@ -1625,7 +1637,7 @@ components:
         service: {type: string, description: As in the latest reserve.}
         timeout: {$ref: '#/components/schemas/Duration', description: As in the latest reserve.}
         probe_after: {$ref: '#/components/schemas/Duration', description: As in the latest reserve.}
-        on_lapse: {type: string, enum: [hold, retry], default: hold, description: As in the first reserve.}
+        on_lapse: {type: string, x-extensible-enum: [hold, retry], description: As in the first reserve. The default is `hold`.}
         created_at: {$ref: '#/components/schemas/Time', description: When the key was first reserved.}
         lease: {$ref: '#/components/schemas/Duration', description: The length of the lease. Only in an `in_progress` or `unknown` record.}
         lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires. Only in an `in_progress` or `unknown` record.}
@@ -1647,14 +1659,7 @@ components:
         step: {$ref: '#/components/schemas/Step', description: Present if the record is a step (§3.14).}
         steps: {type: array, items: {type: string}, description: "The names of the operation's steps, in the order of their start."}
         unfinished: {type: boolean, description: 'The operation was interrupted after it had started a step, or it is a named operation without a holder. The next retry resumes it.'}
-        operation:
-          description: Present for a named operation that has not ended (§3.20).
-          type: object
-          required: [name]
-          properties:
-            name: {$ref: '#/components/schemas/Name', description: The name of the operation.}
-            resume_at: {type: string, format: date-time, description: When the next resume is due.}
-            stopped: {type: string, enum: [step, code, no_process, crashes, age, gap, erased], description: Why the operation waits for a person.}
+        operation: {$ref: '#/components/schemas/RecordOperation'}
         attempts: {$ref: '#/components/schemas/Attempts', description: The attempts that may have run (§3.15).}
         labels: {$ref: '#/components/schemas/Labels', description: The labels of the reserve.}
         once_per: {$ref: '#/components/schemas/Guard', description: The guards of the reserve (§3.16).}
@@ -1667,17 +1672,26 @@ components:
         erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content (§3.17).}
         tombstone_until: {$ref: '#/components/schemas/Time', description: When the tombstone of a completed or expired record ends.}
         blocks: {type: boolean, description: A guard refuses other keys because of this record.}
-        would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
-        repeats:
-          description: In a list by label, present if an earlier record on the same page is an operation of the same kind.
-          type: object
-          required: [key, scope, tenant, cause, text]
-          properties:
-            key: {type: string, description: 'Together, they identify the earlier record.'}
-            scope: {type: string, description: 'Together, they identify the earlier record.'}
-            tenant: {type: string, description: 'Together, they identify the earlier record.'}
-            cause: {type: string, enum: [allowed, after_decline, after_unknown, while_running, other_account, erased, same_request, other_request], description: The likely reason for the second key.}
-            text: {type: string, description: That reason as a sentence.}
+        would_refuse: {type: string, x-extensible-enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
+        repeats: {$ref: '#/components/schemas/RecordRepeats'}
+    RecordOperation:
+      description: Present for a named operation that has not ended (§3.20).
+      type: object
+      required: [name]
+      properties:
+        name: {$ref: '#/components/schemas/Name', description: The name of the operation.}
+        resume_at: {type: string, format: date-time, description: When the next resume is due.}
+        stopped: {type: string, x-extensible-enum: [step, code, no_process, crashes, age, gap, erased], description: Why the operation waits for a person.}
+    RecordRepeats:
+      description: In a list by label, present if an earlier record on the same page is an operation of the same kind.
+      type: object
+      required: [key, scope, tenant, cause, text]
+      properties:
+        key: {type: string, description: 'Together, they identify the earlier record.'}
+        scope: {type: string, description: 'Together, they identify the earlier record.'}
+        tenant: {type: string, description: 'Together, they identify the earlier record.'}
+        cause: {type: string, x-extensible-enum: [allowed, after_decline, after_unknown, while_running, other_account, erased, same_request, other_request], description: The likely reason for the second key.}
+        text: {type: string, description: That reason as a sentence.}
     Page:
       description: One page of a list.
       type: object
@@ -1699,16 +1713,15 @@ components:
         because of outer spaces, or a pattern such as `/orders/:id` instead of a path. To store such a record anyway, set
         `attempt`, as every export does.
       type: object
-      additionalProperties: false
       required: [tenant]
       properties:
         tenant: {type: string, description: The tenant.}
         scope: {$ref: '#/components/schemas/Scope', description: 'The scope. For a value, it is the number of its database.'}
         key: {type: string, description: 'The key, if it is UTF-8.'}
         key_base64: {type: string, contentEncoding: base64, description: 'The key, if it is not UTF-8.'}
-        state: {type: string, enum: [completed, unknown, expired], default: completed, description: '`completed`, `unknown`, or `expired`. An `unknown` value is a marker.'}
+        state: {type: string, x-extensible-enum: [completed, unknown, expired], description: '`completed`, `unknown`, or `expired`. An `unknown` value is a marker. The default is `completed`.'}
         fingerprint: {type: string, description: 'If it is missing, the first reserve sets it. That reserve needs a majority of the nodes, unlike other replays.'}
-        attempt: {type: integer, description: As in a record.}
+        attempt: {type: integer, format: int64, description: As in a record.}
         route: {type: string, description: As in a record.}
         request: {type: string, description: 'The method and the path. Without a `fingerprint`, a reserve with another method or path is a conflict. Case, escapes, and a trailing slash are ignored.'}
         created_at: {$ref: '#/components/schemas/Time', description: The default is the time of the import.}
@@ -1737,7 +1750,6 @@ components:
             `caller`, and an `input`, the record is a named operation, which is stopped with the reason `gap` (§3.20). After a
             resume, imports no longer change the record.
           type: object
-          additionalProperties: false
           properties:
             name: {type: string, description: As in the reserve of a named operation.}
             account: {type: string, description: As in the reserve of a named operation.}
@@ -1748,7 +1760,7 @@ components:
             required: {type: array, items: {type: string}, description: The steps that are unknown unless their own items have a result.}
             payment: {type: string, description: The step that has started as the payment.}
             replaced: {type: boolean, description: Another key has tried to pay the order.}
-            canceled: {type: string, enum: [canceled_as_paid, canceled_for_key, canceled_by_age], description: Why the payment was canceled.}
+            canceled: {type: string, x-extensible-enum: [canceled_as_paid, canceled_for_key, canceled_by_age], description: Why the payment was canceled.}
             step_seed: {type: string, description: Only in an erased record. Keep it as it was exported.}
             ran_outside_steps: {type: boolean, description: An attempt without steps may have had an effect. Keep it as it was exported.}
             tag: {type: string, description: Tells requests with the same fingerprint apart. Keep it as it was exported.}
@@ -1780,7 +1792,7 @@ components:
       type: object
       required: [count, since, complete]
       properties:
-        count: {type: integer, minimum: 0, description: The number of replays.}
+        count: {type: integer, format: int64, minimum: 0, description: The number of replays.}
         last_at: {$ref: '#/components/schemas/Time', description: The time of the last replay. Missing if the count is 0.}
         since: {$ref: '#/components/schemas/Time', description: The count includes all replays after this time. Earlier ones can be missing.}
         complete: {type: boolean, description: '`false` if a node did not respond. Its replays are missing.'}
@@ -1797,14 +1809,14 @@ components:
       properties:
         at: {$ref: '#/components/schemas/Time', description: When the operator decided.}
         who: {type: string, description: The name of the operator's API token.}
-        action: {type: string, enum: [completed, released, deleted, allowed, erased, resumed], description: What the operator did.}
+        action: {type: string, x-extensible-enum: [completed, released, deleted, allowed, erased, resumed], description: What the operator did.}
         reason: {type: string, description: The reason that the operator gave.}
         tenant: {type: string, description: 'Together, they identify the record.'}
         scope: {type: string, description: 'Together, they identify the record.'}
         key: {type: string, description: 'Together, they identify the record.'}
         route: {type: string, description: As in the record.}
         request: {type: string, description: As in the record.}
-        attempt: {type: integer, minimum: 1, description: As in the record.}
+        attempt: {type: integer, format: int64, minimum: 1, description: As in the record.}
     Results:
       type: object
       required: [results]
@@ -1812,7 +1824,7 @@ components:
         results: {type: array, items: {$ref: '#/components/schemas/Result'}, description: 'Each is the body that the individual call would return, with its HTTP status in the field `status`.'}
     Result:
       description: The status and the body of the individual call.
-      anyOf:
+      x-variants:
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Reserved'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Replayed'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Asked'}]}
@@ -1820,11 +1832,73 @@ components:
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Released'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Renewed'}]}
         - {$ref: '#/components/schemas/Problem'}
+      type: object
+      required: [status]
+      properties:
+        status: {type: integer, format: int32}
+        outcome: {type: string}
+        replayed: {type: boolean}
+        repeated: {type: boolean}
+        key: {type: string}
+        token: {$ref: '#/components/schemas/Token'}
+        owner: {type: string}
+        attempt: {type: integer, format: int64}
+        lease: {$ref: '#/components/schemas/Duration'}
+        lease_expires_at: {$ref: '#/components/schemas/Time'}
+        checkpoint: {$ref: '#/components/schemas/Checkpoint'}
+        gap_quiet_at: {$ref: '#/components/schemas/Time'}
+        step_seed: {type: string}
+        steps: {type: array, items: {type: string}}
+        would_refuse: {type: string}
+        response: {$ref: '#/components/schemas/Response'}
+        completed_at: {$ref: '#/components/schemas/Time'}
+        expires_at: {$ref: '#/components/schemas/Time'}
+        question: {$ref: '#/components/schemas/Question'}
+        scope: {type: string}
+        tenant: {type: string}
+        state: {type: string}
+        fingerprint: {type: string}
+        route: {type: string}
+        request: {type: string}
+        service: {type: string}
+        timeout: {$ref: '#/components/schemas/Duration'}
+        probe_after: {$ref: '#/components/schemas/Duration'}
+        on_lapse: {type: string}
+        created_at: {$ref: '#/components/schemas/Time'}
+        reported_unknown_at: {$ref: '#/components/schemas/Time'}
+        imported: {type: boolean}
+        unknown_reason: {type: string}
+        may_run_until: {$ref: '#/components/schemas/Time'}
+        lookup: {$ref: '#/components/schemas/Lookup'}
+        step: {$ref: '#/components/schemas/Step'}
+        unfinished: {type: boolean}
+        operation: {$ref: '#/components/schemas/RecordOperation'}
+        attempts: {$ref: '#/components/schemas/Attempts'}
+        labels: {$ref: '#/components/schemas/Labels'}
+        once_per: {$ref: '#/components/schemas/Guard'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard'}
+        declined: {type: boolean}
+        pays: {$ref: '#/components/schemas/OrderGuard'}
+        order_status: {$ref: '#/components/schemas/OrderStatus'}
+        allowed: {type: boolean}
+        erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
+        erased_at: {$ref: '#/components/schemas/Time'}
+        tombstone_until: {$ref: '#/components/schemas/Time'}
+        blocks: {type: boolean}
+        repeats: {$ref: '#/components/schemas/RecordRepeats'}
+        type: {type: string}
+        title: {type: string}
+        detail: {type: string}
+        code: {$ref: '#/components/schemas/Code'}
+        retry: {type: string}
+        retry_after: {type: integer, format: int64}
+        record: {$ref: '#/components/schemas/Record'}
+        cluster: {$ref: '#/components/schemas/ProblemCluster'}
     CallStatus:
       type: object
       required: [status]
       properties:
-        status: {type: integer, minimum: 200, maximum: 299}
+        status: {type: integer, format: int32, minimum: 200, maximum: 299}
     APIToken:
       description: An API token that the cluster stores.
       type: object
@@ -1834,7 +1908,7 @@ components:
         name: {type: string, description: 'The name of the token, as the audit log shows it.'}
         tenant: {type: string, description: 'The tenant of the token, or `*` if the role `support` covers all tenants.'}
         roles: {type: array, items: {type: string}, description: The roles of the token.}
-        state: {type: string, enum: [active, suspended, expired, revoked], description: Only an `active` token is accepted.}
+        state: {type: string, x-extensible-enum: [active, suspended, expired, revoked], description: Only an `active` token is accepted.}
         created_at: {type: string, format: date-time, description: When the token was created.}
         created_by: {type: string, description: The name of the token that created it.}
         expires_at: {type: string, format: date-time, description: When the token expires. Missing if it never does.}
@@ -1853,7 +1927,7 @@ components:
       properties:
         name: {type: string, description: 'The name of the token, or `""` if it has none.'}
         tenant: {type: string, description: 'The tenant of the `Onced-Tenant` header or, without this header, of the token.'}
-        roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: The roles of the token.}
+        roles: {type: array, items: {type: string, x-extensible-enum: [client, gateway, operator, admin, backup, support, metrics]}, description: The roles of the token.}
         reads_all_tenants: {type: boolean, description: The role `support` is not limited to one tenant.}
     Cluster:
       type: object
@@ -1861,16 +1935,16 @@ components:
       properties:
         cluster_id: {type: string, description: The ID of the cluster.}
         node_id: {type: string, description: The ID of this node.}
-        role: {type: string, enum: [leader, follower, candidate, learner, starting], description: The role of this node in Raft.}
+        role: {type: string, x-extensible-enum: [leader, follower, candidate, learner, starting], description: The role of this node in Raft.}
         leader: {type: string, description: 'The ID of the leader, or `""` if this node knows none.'}
-        term: {type: integer, description: The current term of Raft.}
+        term: {type: integer, format: int64, description: The current term of Raft.}
         members: {type: array, items: {$ref: '#/components/schemas/Member'}, description: 'The members, with their versions, disks, certificates, and backups.'}
-        commit_index: {type: integer, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
-        applied_index: {type: integer, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
-        last_snapshot_index: {type: integer, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
-        feature_level: {type: integer, description: The feature level of the cluster. It rises when all members support a higher one. A release that does not support it cannot run in the cluster.}
+        commit_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
+        applied_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
+        last_snapshot_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
+        feature_level: {type: integer, format: int64, description: The feature level of the cluster. It rises when all members support a higher one. A release that does not support it cannot run in the cluster.}
         encryption: {$ref: '#/components/schemas/Encryption', description: The encryption keys. Missing if no member has one.}
-        health: {type: string, enum: [healthy, degraded, no_majority], description: '`healthy`, `degraded` if there are `problems`, or `no_majority` if protected requests are refused.'}
+        health: {type: string, x-extensible-enum: [healthy, degraded, no_majority], description: '`healthy`, `degraded` if there are `problems`, or `no_majority` if protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}
         routes: {description: 'The routes of the gateways, with numbers instead of the digests of secrets. Missing without routes and gaps.', $ref: '#/components/schemas/Routes'}
         unknown_keys:
@@ -1913,15 +1987,15 @@ components:
       required: [route, result, count]
       properties:
         route: {type: string, description: 'The route, in 1 to 256 bytes. A node counts all routes after the first 200 as `other`.'}
-        result: {type: string, enum: [first, replayed, running, unknown, refused, guarded, unrecorded], description: What would have happened if the route had protected the request.}
-        count: {type: integer, minimum: 0, description: The number of requests. 0 only announces that the route observes.}
+        result: {type: string, x-extensible-enum: [first, replayed, running, unknown, refused, guarded, unrecorded], description: What would have happened if the route had protected the request.}
+        count: {type: integer, format: int64, minimum: 0, description: The number of requests. 0 only announces that the route observes.}
     UnmatchedCount:
       description: The requests that had a key, but matched no route.
       type: object
       required: [request, count]
       properties:
         request: {type: string, description: 'The method and the path, 1 to 256 bytes. A node counts all requests after the first 50 as `other`.'}
-        count: {type: integer, minimum: 0, description: The number of requests.}
+        count: {type: integer, format: int64, minimum: 0, description: The number of requests.}
     Routes:
       description: The routes of all gateways.
       type: object
@@ -1954,10 +2028,10 @@ components:
         replaces: {type: array, items: {type: string}, description: The digests of routes whose requests this one takes over.}
         lookup: {type: boolean, description: 'The route has a lookup, so it asks its service during a gap.'}
         shared_lookup: {type: boolean, description: That lookup may find the operation of another account.}
-        retention_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
-        lease_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
-        timeout_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
-        probe_after_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        retention_ms: {type: integer, format: int64, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        lease_ms: {type: integer, format: int64, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        timeout_ms: {type: integer, format: int64, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        probe_after_ms: {type: integer, format: int64, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
     RouteState:
       description: A route with what the cluster knows about it.
       allOf:
@@ -1965,7 +2039,7 @@ components:
         - required: [digest, status]
           properties:
             digest: {type: string, description: 'Identifies the service, the pattern, and the settings. A gateway sends it with each reserve, in `Onced-Route`.'}
-            status: {type: string, enum: [active, waiting, retired], description: Only the reserves of an active route are granted.}
+            status: {type: string, x-extensible-enum: [active, waiting, retired], description: Only the reserves of an active route are granted.}
             in_use: {type: boolean, description: The last refused claim came from a gateway that runs with these settings.}
             gap: {$ref: '#/components/schemas/Gap', description: The gap of the route.}
             live_until: {description: 'Until this time, the route can have live keys.', $ref: '#/components/schemas/Time'}
@@ -1980,7 +2054,7 @@ components:
       type: object
       required: [cause]
       properties:
-        cause: {type: string, enum: [restore, recover, lost_keys, accepted_change], description: What opened the gap.}
+        cause: {type: string, x-extensible-enum: [restore, recover, lost_keys, accepted_change], description: What opened the gap.}
         since: {$ref: '#/components/schemas/Time', description: When the gap began.}
         quiet_at: {description: 'From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         until: {$ref: '#/components/schemas/Time', description: When the gap ends.}
@@ -1988,7 +2062,7 @@ components:
       type: object
       required: [count]
       properties:
-        count: {type: integer, minimum: 1, description: The number of interrupted attempts.}
+        count: {type: integer, format: int64, minimum: 1, description: The number of interrupted attempts.}
         latest:
           type: array
           description: The newest 20. Only the roles `gateway`, `operator`, and `admin` see them.
@@ -2006,11 +2080,11 @@ components:
       required: [route, count, since]
       properties:
         route: {type: string, description: 'The route. It is `""` for keys without a route, and `other` for all routes after the first 100.'}
-        count: {type: integer, minimum: 1, description: The number of keys.}
+        count: {type: integer, format: int64, minimum: 1, description: The number of keys.}
         since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest key became unknown.}
-        unfinished: {type: integer, minimum: 1, description: 'How many of the keys are unfinished operations, which can be resumed.'}
-        resuming: {type: integer, minimum: 1, description: How many of the unfinished ones are named operations that go on by themselves.}
-        stopped: {type: integer, minimum: 1, description: How many of the unfinished ones are named operations that wait for a person.}
+        unfinished: {type: integer, format: int64, minimum: 1, description: 'How many of the keys are unfinished operations, which can be resumed.'}
+        resuming: {type: integer, format: int64, minimum: 1, description: How many of the unfinished ones are named operations that go on by themselves.}
+        stopped: {type: integer, format: int64, minimum: 1, description: How many of the unfinished ones are named operations that wait for a person.}
         stop_reason: {type: string, description: The most frequent reason why these named operations have stopped.}
     Encryption:
       type: object
@@ -2029,7 +2103,7 @@ components:
             required: [id, state]
             properties:
               id: {type: string, description: Empty for data that is not encrypted.}
-              state: {type: string, enum: [writes, waiting, needed, unused, removable, removed]}
+              state: {type: string, x-extensible-enum: [writes, waiting, needed, unused, removable, removed]}
               nodes: {type: array, items: {type: string}, description: The members whose files can need the key.}
               down: {type: array, items: {type: string}, description: The members that cannot tell.}
               backups: {type: array, items: {$ref: '#/components/schemas/BackupsFor'}}
@@ -2040,7 +2114,7 @@ components:
       properties:
         key: {type: string, description: Empty if they are not encrypted.}
         location: {type: string}
-        count: {type: integer, minimum: 1}
+        count: {type: integer, format: int64, minimum: 1}
         newest: {type: string, description: The name of a file.}
     Member:
       type: object
@@ -2049,8 +2123,8 @@ components:
         id: {type: string}
         address: {type: string}
         voter: {type: boolean}
-        role: {type: string, enum: [leader, follower, learner, down], description: '`down` means that it does not respond to this node.'}
-        applied_index: {type: integer, description: The last log entry that it has applied. Missing if this is unknown.}
+        role: {type: string, x-extensible-enum: [leader, follower, learner, down], description: '`down` means that it does not respond to this node.'}
+        applied_index: {type: integer, format: int64, description: The last log entry that it has applied. Missing if this is unknown.}
         not_ready: {type: string, description: Why it is not ready. Missing if it is ready or down.}
         version: {type: string, description: The version of onced that it runs. This field and the following ones are missing if the member is down.}
         api: {type: string, description: The base URL of its API. Missing if other machines cannot reach it.}
@@ -2070,12 +2144,12 @@ components:
                   reason: {type: string}
                   script_sha1: {type: string}
                   script: {type: string, description: 'The beginning of the script, without comments and the content of strings.'}
-                  count: {type: integer, minimum: 1}
+                  count: {type: integer, format: int64, minimum: 1}
                   last_at: {$ref: '#/components/schemas/Time'}
         started_at: {$ref: '#/components/schemas/Time'}
-        max_feature_level: {type: integer, description: The highest feature level that the member supports.}
-        disk_free_bytes: {type: integer, minimum: 0}
-        disk_min_bytes: {type: integer, minimum: 0, description: The free disk space below which the member is not ready.}
+        max_feature_level: {type: integer, format: int64, description: The highest feature level that the member supports.}
+        disk_free_bytes: {type: integer, format: int64, minimum: 0}
+        disk_min_bytes: {type: integer, format: int64, minimum: 0, description: The free disk space below which the member is not ready.}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Missing if there are none.}
         trust:
           type: object
@@ -2100,7 +2174,7 @@ components:
           description: Missing unless the member schedules backups.
           required: [interval_ms]
           properties:
-            interval_ms: {type: integer}
+            interval_ms: {type: integer, format: int64}
             newest_at: {$ref: '#/components/schemas/Time', description: When the newest backup at its destination started.}
             running_since: {$ref: '#/components/schemas/Time'}
             error: {type: string, description: Why its last attempt failed.}
@@ -2116,12 +2190,12 @@ components:
         disk:
           type: object
           properties:
-            sync_median_ms: {type: number}
-            sync_max_ms: {type: number}
+            sync_median_ms: {type: number, format: double}
+            sync_max_ms: {type: number, format: double}
             error: {type: string, description: Why the syncs could not be measured.}
-            free_bytes: {type: integer}
-            min_bytes: {type: integer, description: The free space below which the node is not ready.}
-            table_bytes: {type: integer}
+            free_bytes: {type: integer, format: int64}
+            min_bytes: {type: integer, format: int64, description: The free space below which the node is not ready.}
+            table_bytes: {type: integer, format: int64}
         peers:
           type: array
           description: The results of calling the cluster ports of the other nodes.
@@ -2131,16 +2205,16 @@ components:
               id: {type: string}
               address: {type: string}
               error: {type: string}
-              round_trip_ms: {type: number}
-              clock_offset_ms: {type: number, description: How far the clock of the other node is ahead.}
+              round_trip_ms: {type: number, format: double}
+              clock_offset_ms: {type: number, format: double, description: How far the clock of the other node is ahead.}
         resources:
           type: object
           description: A value is 0 if it is unknown.
           properties:
-            open_files: {type: integer}
-            max_open_files: {type: integer}
-            memory_bytes: {type: integer}
-            max_memory_bytes: {type: integer}
+            open_files: {type: integer, format: int64}
+            max_open_files: {type: integer, format: int64}
+            memory_bytes: {type: integer, format: int64}
+            max_memory_bytes: {type: integer, format: int64}
         settings:
           type: object
           additionalProperties: {type: string}
@@ -2159,10 +2233,10 @@ components:
       description: The reserves at the member's API and gateway since it started, and how long it took to store outcomes.
       required: [executed, replayed, refused, unknown, write_latency]
       properties:
-        executed: {type: integer, minimum: 0, description: Reserves that were granted.}
-        replayed: {type: integer, minimum: 0, description: Reserves that returned a stored response.}
-        refused: {type: integer, minimum: 0, description: 'Reserves that were refused because the first request was still running, the key was used for a different request, or the tenant exceeded a limit.'}
-        unknown: {type: integer, minimum: 0, description: Reserves that were refused because the operation may have happened.}
+        executed: {type: integer, format: int64, minimum: 0, description: Reserves that were granted.}
+        replayed: {type: integer, format: int64, minimum: 0, description: Reserves that returned a stored response.}
+        refused: {type: integer, format: int64, minimum: 0, description: 'Reserves that were refused because the first request was still running, the key was used for a different request, or the tenant exceeded a limit.'}
+        unknown: {type: integer, format: int64, minimum: 0, description: Reserves that were refused because the operation may have happened.}
         write_latency:
           type: array
           description: A histogram of the calls that stored an outcome. Each element counts the calls that took at most `le_ms` milliseconds. The last element counts all calls.
@@ -2170,12 +2244,77 @@ components:
             type: object
             required: [le_ms, count]
             properties:
-              le_ms: {type: number}
-              count: {type: integer, minimum: 0}
-    NewMember:
+              le_ms: {type: number, format: double}
+              count: {type: integer, format: int64, minimum: 0}
+    MemberAddRequest:
       type: object
       additionalProperties: false
       required: [id, address]
       properties:
         id: {type: string, description: 'The node''s name (`--node-id`), 1 to 64 characters from `A-Za-z0-9._-`.'}
         address: {type: string, description: 'The address at which the other nodes reach it, as `HOST:PORT`.'}
+    QuestionsRequest:
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {$ref: '#/components/schemas/Name', description: 'The `name` of the lookup, as in the reserves.'}
+        scope: {$ref: '#/components/schemas/Scope', description: The scope of the keys.}
+        limit: {type: integer, format: int32, minimum: 1, maximum: 100, description: How many questions to return. The default is `8`.}
+        operations: {type: boolean, description: Says that `name` is that of a named operation. Each question then offers an operation that is due for a resume (§3.20).}
+    ImportRequest:
+      type: object
+      additionalProperties: false
+      properties:
+        items: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Item'}, description: The records and values.}
+        routes: {type: array, maxItems: 200, items: {$ref: '#/components/schemas/RouteState'}, description: The `routes` of an export (§3.11).}
+    RouteClaimRequest:
+      type: object
+      additionalProperties: false
+      properties:
+        routes:
+          description: The claims.
+          type: array
+          items:
+            allOf:
+              - {$ref: '#/components/schemas/Route'}
+              - required: [purpose]
+                properties:
+                  purpose: {type: string, enum: [use, start, reload, wait, withdraw], description: 'The gateway runs with the route (`use`), has just started with it (`start`), wants to switch to it (`reload`), waits for an operator to accept it (`wait`), or no longer waits (`withdraw`).'}
+    RouteAcceptRequest:
+      type: object
+      additionalProperties: false
+      required: [digests]
+      properties:
+        digests: {type: array, items: {type: string}, description: The digests of the new settings.}
+        dry_run: {type: boolean, description: Only counts the keys that the settings would hide.}
+    GapEndRequest:
+      type: object
+      additionalProperties: false
+      properties:
+        digests: {type: array, items: {type: string}, description: The digests of the routes whose gaps end.}
+        all: {type: boolean, description: 'Ends all gaps, including that of the whole cluster.'}
+    TokenCreateRequest:
+      type: object
+      additionalProperties: false
+      required: [name, roles]
+      properties:
+        name: {type: string, description: 'The name of the token, as the audit log shows it.'}
+        roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
+        tenant: {type: string, description: Required for the role `client`. It limits the role `support` to one tenant.}
+        expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
+        token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
+    TokenRevokeRequest:
+      type: object
+      additionalProperties: false
+      required: [names]
+      properties:
+        names: {type: array, items: {type: string}, description: The names of the tokens.}
+        force: {type: boolean, description: Also revokes the last token with the role `admin`.}
+        reason: {type: string, description: 'Why, for the audit log.'}
+    TokenConfirmRequest:
+      type: object
+      additionalProperties: false
+      properties:
+        names: {type: array, items: {type: string}, description: The names of the tokens.}
+        all: {type: boolean, description: Confirms all suspended tokens.}

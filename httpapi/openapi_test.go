@@ -78,17 +78,8 @@ func (d description) operations() map[string]described {
 
 // codes returns the problem codes that the description allows for a response; nil = the response is not a problem.
 func (d description) codes(answer node) (codes []onced.Code) {
-	content, _ := answer["content"].(node)
-	problem, ok := content["application/problem+json"].(node)
-	if !ok {
-		return nil
-	}
-	for _, part := range d.parts(problem["schema"].(node)) {
-		properties, _ := part["properties"].(node)
-		code, _ := properties["code"].(node)
-		for _, name := range list(code["enum"]) {
-			codes = append(codes, onced.Code(name.(string)))
-		}
+	for _, name := range list(answer["x-codes"]) {
+		codes = append(codes, onced.Code(name.(string)))
 	}
 	return codes
 }
@@ -134,6 +125,9 @@ func (d description) conforms(o described, w *httptest.ResponseRecorder) error {
 	if err := json.Unmarshal(w.Body.Bytes(), &value); err != nil {
 		return err
 	}
+	if problem, _ := value.(node); w.Code >= 400 && !slices.Contains(list(answer["x-codes"]), problem["code"]) {
+		return fmt.Errorf("has the code %v: expected one of %v", problem["code"], answer["x-codes"])
+	}
 	return d.check(described["schema"].(node), value)
 }
 
@@ -178,7 +172,7 @@ func TestOpenAPICodes(t *testing.T) {
 	for _, info := range onced.Codes {
 		want = append(want, string(info.Code))
 	}
-	for _, name := range list(d.follow(node{"$ref": "#/components/schemas/Code"})["enum"]) {
+	for _, name := range choicesOf(d.follow(node{"$ref": "#/components/schemas/Code"})) {
 		got = append(got, name.(string))
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -292,6 +286,11 @@ func TestOpenAPIResponses(t *testing.T) {
 	}
 }
 
+// namedCluster is a cluster with an ID.
+type namedCluster struct{ fixed }
+
+func (namedCluster) Membership() (node, clusterID string, members int) { return "n1", "ours", 1 }
+
 // exercise causes a response and compares it with the description.
 func (d description) exercise(t *testing.T, o described, status string, code onced.Code) {
 	ring := &keyring{t: t}
@@ -355,6 +354,9 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 		cfg.MaxResponseBytes = 1
 	case onced.CodeUnavailable:
 		cfg.Cluster = fixed{err: errors.New("no leader")}
+		if slices.Contains([]string{"batch", "whoami", "cluster", "diagnosis", "report", "metrics"}, o.id) { // They need no leader.
+			cfg.Cluster, headers = namedCluster{}, append(headers, "Onced-Cluster", "another")
+		}
 		cfg.Admin = whole(keeper, onced.Problemf(code, "so")).Admin
 		keeper.err = &onced.Problem{Code: code, Detail: "so", Record: &running}
 	default:

@@ -57,16 +57,10 @@ func (d description) follow(n node) node {
 // check returns an error if the value does not match the schema. Unlike in JSON Schema, members that are
 // not described are errors.
 func (d description) check(schema node, value any) error {
-	if choices, ok := d.follow(schema)["anyOf"].([]any); ok {
-		var errs []string
-		for _, choice := range choices {
-			err := d.check(choice.(node), value)
-			if err == nil {
-				return nil
-			}
-			errs = append(errs, err.Error())
+	if variants := d.variants(schema); variants != nil {
+		if err := d.checkAny(variants, value); err != nil {
+			return err
 		}
-		return fmt.Errorf("is none of: %s", strings.Join(errs, "; "))
 	}
 	properties, required := map[string][]node{}, []string{}
 	for _, part := range d.parts(schema) {
@@ -111,6 +105,29 @@ func (d description) check(schema node, value any) error {
 	return nil
 }
 
+// variants returns the exact forms of a schema, or nil. They can stand beside a reference.
+func (d description) variants(schema node) []any {
+	return slices.Concat(list(schema["x-variants"]), list(d.follow(schema)["x-variants"]))
+}
+
+// checkAny returns an error unless the value matches one of the schemas.
+func (d description) checkAny(schemas []any, value any) error {
+	var errs []string
+	for _, schema := range schemas {
+		err := d.check(schema.(node), value)
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err.Error())
+	}
+	return fmt.Errorf("is none of: %s", strings.Join(errs, "; "))
+}
+
+// choicesOf returns the values that a schema allows in this release, or nil if it does not list them.
+func choicesOf(schema node) []any {
+	return slices.Concat(list(schema["enum"]), list(schema["x-extensible-enum"]))
+}
+
 // parts returns schema and what its allOf adds to it.
 func (d description) parts(schema node) []node {
 	schema = d.follow(schema)
@@ -134,11 +151,14 @@ func (d description) checkPlain(schema node, value any) error {
 	if constant, ok := schema["const"]; ok && !reflect.DeepEqual(constant, value) {
 		return fmt.Errorf("is %v: expected %v", value, constant)
 	}
-	if choices := list(schema["enum"]); choices != nil && !slices.Contains(choices, value) {
+	if choices := choicesOf(schema); choices != nil && !slices.Contains(choices, value) {
 		return fmt.Errorf("is %v: expected one of %v", value, choices)
 	}
 	if pattern, ok := schema["pattern"].(string); ok && !d.pattern(pattern).MatchString(value.(string)) {
 		return fmt.Errorf("is %q: expected %s", value, pattern)
+	}
+	if schema["format"] == "date-time" && !d.pattern(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$`).MatchString(value.(string)) {
+		return fmt.Errorf("is %q: expected a time in UTC with milliseconds", value)
 	}
 	if n, ok := value.(float64); ok && (n < number(schema["minimum"], math.Inf(-1)) || n > number(schema["maximum"], math.Inf(1))) {
 		return fmt.Errorf("is %v: out of bounds", n)
