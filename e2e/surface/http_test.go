@@ -122,7 +122,7 @@ func listFields(t *testing.T, b *build) (items []string) {
 		for _, name := range list(schema["type"]) {
 			items = append(items, fmt.Sprintf("%s: %v", path, name))
 		}
-		for _, choice := range slices.Concat(list(schema["enum"]), list(schema["const"])) {
+		for _, choice := range slices.Concat(list(schema["enum"]), list(schema["x-extensible-enum"]), list(schema["const"])) {
 			items = append(items, fmt.Sprintf("%s = %v", path, choice))
 		}
 		for name, property := range document.resolve(schema["properties"]) {
@@ -130,8 +130,14 @@ func listFields(t *testing.T, b *build) (items []string) {
 			addSchema(path+"."+name, property)
 		}
 		addSchema(path+"[]", schema["items"])
-		for _, other := range slices.Concat(list(schema["allOf"]), list(schema["oneOf"]), list(schema["anyOf"])) {
-			addSchema(path, other)
+		for _, keyword := range []string{"allOf", "oneOf", "anyOf", "x-variants", "x-also-accepts"} {
+			others := value.(object)[keyword] // It can stand beside a reference.
+			if others == nil {
+				others = schema[keyword]
+			}
+			for _, other := range list(others) {
+				addSchema(path, other)
+			}
 		}
 	}
 	addMessage := func(path string, value any) {
