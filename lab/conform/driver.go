@@ -100,7 +100,7 @@ func (p *pool) take() (d *driver, err error) {
 		return nil, err
 	}
 	defer d.Stdout.Close()
-	d.lines = bufio.NewReaderSize(d.out, 1<<20)
+	d.lines = bufio.NewReaderSize(d.out, 2<<20)
 	return d, d.Start()
 }
 
