@@ -8,8 +8,6 @@ import (
 	"compress/gzip"
 	"errors"
 	"io/fs"
-	"os"
-	"path/filepath"
 )
 
 // file is an entry of an archive.
@@ -21,13 +19,13 @@ type file struct {
 }
 
 // readTree returns the files in dir and its subdirectories, sorted by name.
-func readTree(dir string) ([]file, error) {
+func readTree(dir fs.FS) ([]file, error) {
 	var files []file
-	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+	err := fs.WalkDir(dir, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		content, err := os.ReadFile(filepath.Join(dir, name))
+		content, err := fs.ReadFile(dir, name)
 		files = append(files, file{name: name, content: content})
 		return err
 	})

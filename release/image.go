@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -51,7 +52,7 @@ func (r *release) writeImage(binaries []binary) error {
 	if _, err := layout.Write(dir, top); err != nil {
 		return err
 	}
-	files, err := readTree(dir)
+	files, err := readTree(os.DirFS(dir))
 	if err != nil {
 		return err
 	}

@@ -3,8 +3,9 @@
 // It copies the current commit to a temporary directory, compiles onced for each platform, and packs the binaries and
 // the clients. The directory dist/VERSION appears only after all files have been written.
 //
-// The output depends only on the commit, the version, the platforms, and the version of Go. To keep it that way, every
-// timestamp is the time of the commit, and no file mode, owner, path, or host name comes from the build machine.
+// The output depends only on the commit, the version, the platforms, and the versions of Go, Maven, and the JDK. To keep
+// it that way, every timestamp is the time of the commit, and no file mode, owner, path, or host name comes from the
+// build machine.
 package main
 
 import (
@@ -35,6 +36,7 @@ type release struct {
 	version version
 	commit  string
 	time    time.Time // of the commit
+	java    string    // versions of Maven and the JDK
 	source  string    // directory with the files of the commit
 	work    string    // directory for intermediate files
 	out     string    // directory for finished files
@@ -43,7 +45,7 @@ type release struct {
 func main() {
 	log.SetFlags(0)
 	platforms := flag.String("platforms", strings.Join(allPlatforms, ","), "the platforms to build, separated by commas")
-	clientsOnly := flag.Bool("clients-only", false, "build only the packages for npm and pip")
+	clientsOnly := flag.Bool("clients-only", false, "build only the packages for npm, pip, and Maven")
 	flag.Usage = func() {
 		log.Print("Usage: scripts/release [--platforms LIST | --clients-only] VERSION")
 		flag.PrintDefaults()
@@ -84,6 +86,10 @@ func run(ctx context.Context, name string, platforms []string) error {
 	if _, err := os.Lstat(target); err == nil {
 		return fmt.Errorf("%s already exists; delete it, or choose another version", target)
 	}
+	java, err := findJavaTools(ctx)
+	if err != nil {
+		return err
+	}
 	dist, err := filepath.Abs("dist")
 	if err != nil {
 		return err
@@ -96,7 +102,7 @@ func run(ctx context.Context, name string, platforms []string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	r := &release{version: version, work: work, source: filepath.Join(work, "source"), out: filepath.Join(work, "out")}
+	r := &release{version: version, java: java, work: work, source: filepath.Join(work, "source"), out: filepath.Join(work, "out")}
 	if err := r.checkOut(ctx); err != nil {
 		return err
 	}
@@ -121,6 +127,9 @@ func (r *release) build(ctx context.Context, platforms []string) error {
 		if err := write(); err != nil {
 			return err
 		}
+	}
+	if err := r.writeJar(ctx); err != nil {
+		return err
 	}
 	var linux []binary
 	for i, platform := range platforms {
@@ -156,7 +165,7 @@ func (r *release) write(name string, content []byte) error {
 }
 
 func (r *release) writeChecksums() error {
-	files, err := readTree(r.out)
+	files, err := readTree(os.DirFS(r.out))
 	if err != nil {
 		return err
 	}

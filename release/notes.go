@@ -17,8 +17,8 @@ func (r *release) writeNotes() error {
 	if err != nil {
 		return err
 	}
-	return r.write("RELEASE_NOTES.md", fmt.Appendf(nil, "# onced %s\n\n%s\n\nBuilt from commit %s with %s.\n",
-		r.version, changes, r.commit, runtime.Version()))
+	return r.write("RELEASE_NOTES.md", fmt.Appendf(nil, "# onced %s\n\n%s\n\nBuilt from commit %s with %s and %s.\n",
+		r.version, changes, r.commit, runtime.Version(), r.java))
 }
 
 // changesOf returns the version's section of the changelog. It falls back to the first section, which has the newest changes.

@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // The tests of the finished files are in e2e/install.
 
@@ -26,5 +29,19 @@ func TestChangesOf(t *testing.T) {
 	}
 	if got, err := changesOf("# Changelog\n\n## 1.0.0\n\n- one\n\n## 0.3.0\n\n- three\n", "1.0.0-rc.1"); got != "- one" || err != nil {
 		t.Errorf("a prerelease: got %q, %v, want the newest section", got, err)
+	}
+}
+
+func TestJavaTools(t *testing.T) {
+	for java, want := range map[string]string{"17.0.15": "Maven 3.8.7 on JDK 17.0.15", "25": "Maven 3.8.7 on JDK 25", "11.0.2": "", "1.8.0_402": "", "": ""} {
+		got, err := parseJavaTools("\x1b[1mApache Maven 3.8.7\x1b[m\nJava version: " + java + ", vendor: Debian")
+		if got != want || (err != nil) != (want == "") {
+			t.Errorf("Java %s: got %q, %v, want %q", java, got, err, want)
+		}
+	}
+	t.Chdir(t.TempDir())
+	t.Setenv("PATH", "")
+	if err := run(t.Context(), "1.2.3", nil); err == nil || !strings.Contains(err.Error(), "install maven") {
+		t.Errorf("without Maven: got %v, want advice to install it", err)
 	}
 }

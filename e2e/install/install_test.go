@@ -33,10 +33,10 @@ func TestInstall(t *testing.T) {
 	c.restore(load)
 	c.checkCharges(load)
 
-	// The tests in e2e/packaging run these commands.
-	fromSource := []string{"Build from a clone", "Install with Go", "Node.js from Git", "Python from Git", "Go", "Go from a clone"}
+	// The tests in e2e/packaging and TestPayouts in e2e/frameworks run these commands.
+	elsewhere := []string{"Build from a clone", "Install with Go", "Node.js from Git", "Python from Git", "Java", "Java from a clone", "Go", "Go from a clone"}
 	for heading := range s.commands {
-		if !s.used[heading] && !slices.Contains(fromSource, heading) {
+		if !s.used[heading] && !slices.Contains(elsewhere, heading) {
 			t.Errorf("the commands under %q in docs/install.md were not run", heading)
 		}
 	}
