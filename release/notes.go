@@ -28,7 +28,7 @@ func changesOf(changelog string, v version) (string, error) {
 	for _, section := range strings.Split(changelog, "\n## ")[1:] {
 		heading, text, _ := strings.Cut(section, "\n")
 		name, _, _ := strings.Cut(heading, " ") // a date can follow
-		name = strings.Trim(name, "[]v")
+		name = strings.TrimPrefix(strings.Trim(name, "[]"), "v")
 		sections[name], newest = strings.TrimSpace(text), cmp.Or(newest, name)
 	}
 	changes, ok := sections[string(v)]
