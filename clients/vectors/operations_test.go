@@ -22,7 +22,7 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// operations is the content of operations.json or guards.json.
+// operations is the content of operations.json, or of another file in its format.
 type operations struct {
 	Description []string
 	PauseMs     int               `json:"pause_ms"`
@@ -55,6 +55,8 @@ type onceCall struct {
 	OneAtATime     guard `json:"one_at_a_time"`
 	Account, Scope string
 	Request        any
+	Pays           *payment
+	Record         map[string]any
 	Pause          bool
 	Stage          *struct{ Step string }
 	During         *onceCall
@@ -156,7 +158,7 @@ func (s *scenario) call(c onceCall) {
 		}
 		return c.Does.do()
 	}, &client.OnceOptions[any]{
-		Request: c.Request, Account: c.Account, Scope: c.Scope, Steps: c.Steps != nil,
+		Request: c.Request, Account: c.Account, Scope: c.Scope, Steps: c.Steps != nil, Pays: c.Pays.in(s, &asks),
 		Lookup: lookup("operation", c.Lookup), OnLapse: c.onLapse(), Timeout: time.Duration(c.Timeout),
 		Labels: c.Labels, OncePer: c.OncePer.in(s), OneAtATime: c.OneAtATime.in(s), Declined: c.Declined.function(),
 	})
@@ -210,6 +212,9 @@ func runOperations(t *testing.T, name, kind string, keeper onced.Keeper) {
 						keeper.(*clienttest.MemoryClient).StageUnknown(s.key+call.Key, clienttest.Stage{Account: call.Account, Scope: call.Scope, Step: call.Stage.Step})
 					}
 					s.call(call)
+					if call.Record != nil && kind == "node" {
+						s.checkRecord(call)
+					}
 				}
 			})
 		})
@@ -224,6 +229,7 @@ func TestOperationsOnNode(t *testing.T) { runOnNode(t, "operations.json") }
 
 // runOnNode runs the cases of a file against a real node.
 func runOnNode(t *testing.T, name string) {
+	t.Parallel()
 	addr, err := nodes.FreeAddr()
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-// Runs the vectors in operations.json and guards.json against a real node and against MemoryClient.
+// Runs the vectors for once against a real node and against MemoryClient.
 'use strict'
 
 const assert = require('node:assert/strict')
@@ -7,12 +7,11 @@ const { test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { isDeepStrictEqual } = require('node:util')
 const vectors = require('../../vectors/operations.json')
-const guardVectors = require('../../vectors/guards.json')
 const generated = require('../onced.cjs')
 const modules = require('../src/index.cjs')
 const { stepSeed } = require('../src/memory.cjs')
 const { stepKey } = require('../src/steps.cjs')
-const { startNode } = require('./helper.cjs')
+const { header, startNode } = require('./helper.cjs')
 
 const log = { warn() {}, error() {} }
 
@@ -22,6 +21,13 @@ test('the keys of steps', () => {
     assert.equal(stepKey(c.step_seed, c.step), c.step_key, c.name)
   }
 })
+
+/** Compares a record with the members that a call lists. */
+function checkRecord({ response, ...record }, want) {
+  const type = header(response, 'Content-Type'), outcome = header(response, 'Onced-Outcome') || null
+  record.response = { status: response.status, type, outcome, json: JSON.parse(response.body) }
+  for (const name of Object.keys(want)) assert.deepEqual(record[name], want[name])
+}
 
 /** Runs the calls of a case. */
 async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
@@ -64,6 +70,13 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
         return act(lookup)
       }),
     })
+    const pays = call.pays && {
+      order: prefix, ...call.pays, name: call.pays.name && prefix + call.pays.name,
+      lookup: () => {
+        asks.add('order')
+        return act(call.pays.lookup)
+      },
+    }
     const outcome = await outcomeOf(client.once(key, async ({ step }) => {
       runs.push('operation')
       if (call.during) await runCall(call.during).catch(error => checks.push(() => assert.ifError(error)))
@@ -78,12 +91,13 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
       }
       return act(call.does)
     }, {
-      account, scope, request, labels, oncePer: guardOf(call.once_per), oneAtATime: guardOf(call.one_at_a_time),
+      account, scope, request, labels, pays, oncePer: guardOf(call.once_per), oneAtATime: guardOf(call.one_at_a_time),
       steps: call.steps && true, ...optionsOf('operation', call),
     }))
     for (const one of checks) one()
     check(outcome, call.expect)
     assert.deepEqual({ runs, asks: [...asks] }, { runs: call.runs, asks: call.asks })
+    if (call.record && !(client instanceof MemoryClient)) checkRecord(await client.get(key), call.record)
   }
 
   for (const call of calls) await runCall(call)
@@ -91,7 +105,7 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
   assert.equal(new Set(keys).size, keys.length)
 }
 
-const cases = [...vectors.cases, ...guardVectors.cases]
+const cases = ['operations', 'guards', 'requests', 'orders'].flatMap(file => require(`../../vectors/${file}.json`).cases)
 const runCases = (t, kind, library, client) => Promise.all(cases.filter(({ only = kind }) => only === kind).map(c => {
   return t.test(c.name, () => runCase(library, client, c))
 }))

@@ -1,4 +1,4 @@
-"""Runs the shared vectors for lookups, steps, and guards with each client: real and in memory, and for asyncio."""
+"""Runs the shared vectors for once with each client: real and in memory, and for asyncio."""
 
 import asyncio
 import json
@@ -11,8 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 import support
 from support import onced
 
-VECTORS, GUARDS = (json.loads((support.TESTS.parents[1] / "vectors" / name).read_text(encoding="utf-8"))
-                   for name in ("operations.json", "guards.json"))
+VECTORS, GUARDS, REQUESTS, ORDERS = (
+    json.loads((support.TESTS.parents[1] / "vectors" / name).read_text(encoding="utf-8"))
+    for name in ("operations.json", "guards.json", "requests.json", "orders.json"))
 QUIET = logging.Logger("quiet", logging.CRITICAL)
 
 
@@ -56,6 +57,21 @@ class Case:
         self.checks.append(({"error": "any"} if error and want == {"error": "any"} else got, want))
         return error
 
+    def check_record(self, record, want):
+        response = record["response"]
+        headers = {name.lower(): value for name, value in response["headers"]}
+        stored = {"status": response["status"], "type": headers.get("content-type"), "outcome": headers.get("onced-outcome"),
+                  "json": json.loads(response["body"])}
+        self.checks.append(({name: stored if name == "response" else record.get(name) for name in want}, want))
+
+    def pays(self, spec, asks):
+        async def lookup(_order):
+            asks.add("order")
+            return act(spec["lookup"])
+
+        name = {"name": self.key + spec["name"]} if "name" in spec else {}
+        return onced.Pays(**{"order": self.key, **spec, **name, "lookup": self.function(lookup)})
+
     def options(self, spec, name, caller, asks):
         async def lookup(question):
             asks.add(name)
@@ -69,6 +85,8 @@ class Case:
                 options[option] = onced.Guard(**{**spec[option], "name": self.key + spec[option]["name"]})
         if declined := spec.get("declined"):
             options["declined"] = lambda result: act(declined) if "throws" in declined else result == declined["equals"]
+        if "pays" in spec:
+            options["pays"] = self.pays(spec["pays"], asks)
         if "timeout" in spec:
             options["timeout"] = {"1s": 1, "1h": 3600}[spec["timeout"]]
         return {**options, "lookup": self.function(lookup)} if "lookup" in spec else options
@@ -104,6 +122,8 @@ class Case:
         await self.check(lambda: self.client.once(key, self.function(work), spec.get("request"), **options),
                          spec["expect"])
         self.checks += [(runs, spec["runs"]), (asks, set(spec["asks"]))]
+        if "record" in spec and not self.in_memory:
+            self.check_record(await self.client.get(key) if self.is_async else self.client.get(key), spec["record"])
 
     def run(self, case):
         for spec in case["calls"]:
@@ -140,11 +160,11 @@ class Cases:
 
 
 class Guards(Cases, unittest.TestCase):
-    cases = GUARDS["cases"]
+    cases = GUARDS["cases"] + ORDERS["cases"]
 
 
 class Vectors(Cases, unittest.TestCase):
-    cases = VECTORS["cases"]
+    cases = VECTORS["cases"] + REQUESTS["cases"]
 
     def test_step_keys(self):
         module = onced._memory if support.MODULES else onced
