@@ -1,0 +1,120 @@
+package io.github.onced;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.sun.net.httpserver.HttpExchange;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.FutureTask;
+import org.junit.jupiter.api.DynamicTest;
+
+/** Runs clusters.json through the public API. */
+final class ClusterVectors {
+    private static final JsonNode IDS = Vectors.read("clusters.json").get("ids");
+    /** How long a call that must fail can try. A client that switches to another cluster does so after 2 seconds. */
+    private static final long PATIENCE_MILLIS = 3000;
+
+    private ClusterVectors() { }
+
+    static List<DynamicTest> start() {
+        return Vectors.start("clusters.json", ClusterVectors::applies, 30, vector -> new Scenario().run(vector));
+    }
+
+    /** The library requires nodes that check Onced-Cluster, and never follows a developer's node to a new cluster. */
+    private static boolean applies(JsonNode vector) {
+        List<String> chosen = vector.get("steps").valueStream().map(step -> step.get("cluster").asText()).toList();
+        return Collections.disjoint(vector.findValuesAsText("kind"), List.of("old", "mute"))
+                && !chosen.containsAll(List.of("a", "b"));
+    }
+
+    private static final class Scenario {
+        private final Set<String> accepted = ConcurrentHashMap.newKeySet();
+        private final Map<Integer, Integer> turns = new HashMap<>();
+        private JsonNode addresses; // null after the last step
+
+        void run(JsonNode vector) throws Exception {
+            try (VectorNodes nodes = new VectorNodes(vector.at("/steps/0/nodes").size(), this::serve);
+                    Onced onced = new Onced.Builder(Map.of(), Duration.ofSeconds(15)).token(nodes.token)
+                            .nodes(nodes.urls.toArray(String[]::new))
+                            .clusterId(IDS.path(vector.path("cluster_id").asText()).asText()).build()) {
+                try {
+                    for (JsonNode step : vector.get("steps")) {
+                        become(step.get("nodes"));
+                        String cluster = step.get("cluster").textValue();
+                        String outcome = call(onced, cluster == null ? PATIENCE_MILLIS : 60_000);
+                        assertEquals(cluster == null ? Set.of() : Set.of(cluster), accepted, step.toString());
+                        assertEquals(cluster == null ? "unavailable" : "done", outcome, step.toString());
+                    }
+                } finally {
+                    become(null);
+                }
+            }
+        }
+
+        /** Returns the result or the code of a call. It interrupts the call at the limit. */
+        private static String call(Onced onced, long limitMillis) throws Exception {
+            var outcome = new FutureTask<>(() -> {
+                try {
+                    return onced.once("k", String.class).run(attempt -> "ran");
+                } catch (OncedException e) {
+                    return e.code();
+                }
+            });
+            Thread caller = new Thread(outcome);
+            caller.start();
+            caller.join(limitMillis);
+            caller.interrupt();
+            return outcome.get();
+        }
+
+        private synchronized void become(JsonNode next) {
+            addresses = next;
+            turns.clear();
+            accepted.clear();
+        }
+
+        private synchronized void serve(int address, String call, JsonNode body, HttpExchange exchange)
+                throws IOException {
+            String named = exchange.getRequestHeaders().getFirst("Onced-Cluster");
+            if (addresses == null) { // The remaining cancels must succeed, because close waits for them.
+                exchange.getResponseHeaders().set("Onced-Cluster", named);
+                VectorNodes.send(exchange, VectorNodes.ACCEPTED.get(call));
+            } else if (!addresses.get(address).isEmpty()) {
+                JsonNode nodes = addresses.get(address);
+                int turn = turns.merge(address, 1, Integer::sum) - 1;
+                VectorNodes.send(exchange, reply(nodes.get(turn % nodes.size()), call, named));
+            }
+        }
+
+        private JsonNode reply(JsonNode node, String call, String named) {
+            String id = IDS.path(node.get("cluster").asText()).asText();
+            String kind = node.path("kind").asText();
+            ObjectNode reply = Json.object().put("status", 503);
+            ObjectNode problem = reply.putObject("body").put("code", "unavailable");
+            if (!kind.equals("stripped") && !kind.equals("keys")) {
+                var headers = reply.putArray("headers");
+                headers.addArray().add("Onced-Cluster").add(id);
+                headers.addArray().add("Onced-Members").add(node.get("members"));
+            }
+            if (named != null && !named.equals(id)) {
+                problem.putObject("cluster").put("id", id).set("members", node.get("members"));
+            } else if (!kind.equals("unready")) {
+                reply.setAll((ObjectNode) VectorNodes.ACCEPTED.get(call));
+                if (call.equals("reserve")) { // After a replay, the client makes no other calls.
+                    reply.put("status", 200).putObject("body").put("outcome", "replayed").put("replayed", true)
+                            .putObject("response").put("status", 200).put("body", "\"done\"");
+                    accepted.add(node.get("cluster").asText());
+                }
+            }
+            return reply;
+        }
+    }
+}
