@@ -14,13 +14,14 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.DynamicTest;
 
 /** Runs clusters.json through the public API. */
 final class ClusterVectors {
     private static final JsonNode IDS = Vectors.read("clusters.json").get("ids");
-    /** How long a call that must fail can try. A client that switches to another cluster does so after 2 seconds. */
-    private static final long PATIENCE_MILLIS = 3000;
+    /** How often a call that must fail tries each address. The library switches clusters between two tries. */
+    private static final int ROUNDS = 4;
 
     private ClusterVectors() { }
 
@@ -39,6 +40,8 @@ final class ClusterVectors {
         private final Set<String> accepted = ConcurrentHashMap.newKeySet();
         private final Map<Integer, Integer> turns = new HashMap<>();
         private JsonNode addresses; // null after the last step
+        private final AtomicInteger triesLeft = new AtomicInteger();
+        private volatile Thread caller;
 
         void run(JsonNode vector) throws Exception {
             try (VectorNodes nodes = new VectorNodes(vector.at("/steps/0/nodes").size(), this::serve);
@@ -49,7 +52,7 @@ final class ClusterVectors {
                     for (JsonNode step : vector.get("steps")) {
                         become(step.get("nodes"));
                         String cluster = step.get("cluster").textValue();
-                        String outcome = call(onced, cluster == null ? PATIENCE_MILLIS : 60_000);
+                        String outcome = call(onced, cluster == null ? ROUNDS * nodes.urls.size() : Integer.MAX_VALUE);
                         assertEquals(cluster == null ? Set.of() : Set.of(cluster), accepted, step.toString());
                         assertEquals(cluster == null ? "unavailable" : "done", outcome, step.toString());
                     }
@@ -59,8 +62,8 @@ final class ClusterVectors {
             }
         }
 
-        /** Returns the result or the code of a call. It interrupts the call at the limit. */
-        private static String call(Onced onced, long limitMillis) throws Exception {
+        /** Returns the result or the code of a call. The call is interrupted after this number of tries. */
+        private String call(Onced onced, int tries) throws Exception {
             var outcome = new FutureTask<>(() -> {
                 try {
                     return onced.once("k", String.class).run(attempt -> "ran");
@@ -68,10 +71,9 @@ final class ClusterVectors {
                     return e.code();
                 }
             });
-            Thread caller = new Thread(outcome);
+            triesLeft.set(tries);
+            caller = new Thread(outcome);
             caller.start();
-            caller.join(limitMillis);
-            caller.interrupt();
             return outcome.get();
         }
 
@@ -83,6 +85,9 @@ final class ClusterVectors {
 
         private synchronized void serve(int address, String call, JsonNode body, HttpExchange exchange)
                 throws IOException {
+            if (call.equals("reserve") && triesLeft.decrementAndGet() == 0) {
+                caller.interrupt();
+            }
             String named = exchange.getRequestHeaders().getFirst("Onced-Cluster");
             if (addresses == null) { // The remaining cancels must succeed, because close waits for them.
                 exchange.getResponseHeaders().set("Onced-Cluster", named);
