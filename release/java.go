@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,29 +19,31 @@ const oldestJDK = 17
 
 var mavenVersions = regexp.MustCompile(`(?s)Apache (Maven [\w.-]+).*Java version: ((\d+)[^,]*)`)
 
-// findJavaTools returns the versions of Maven and of the JDK that it uses.
-func findJavaTools(ctx context.Context) (string, error) {
-	text, err := output(exec.CommandContext(ctx, "mvn", "--batch-mode", "--version"))
-	if err != nil {
-		return "", fmt.Errorf("the Java client needs Maven and JDK %d or later (on Debian, install maven and default-jdk-headless): %w", oldestJDK, err)
+// findJavaTools sets r.java. Without the tools, it only warns, because users who build the other packages need no Java.
+func (r *release) findJavaTools(ctx context.Context) {
+	text, _ := output(exec.CommandContext(ctx, "mvn", "--batch-mode", "--version")) // A failure prints no versions.
+	if r.java = parseJavaTools(text); r.java == "" {
+		log.Printf("Warning: leaving out the Java client, because it needs Maven and JDK %d or later.", oldestJDK)
 	}
-	return parseJavaTools(text)
 }
 
-func parseJavaTools(text string) (string, error) {
+func parseJavaTools(text string) string {
 	m := mavenVersions.FindStringSubmatch(text)
 	if m == nil {
-		return "", fmt.Errorf("unexpected output of mvn --version: %q", text)
+		return ""
 	}
 	if major, err := strconv.Atoi(m[3]); err != nil || major < oldestJDK {
-		return "", fmt.Errorf("mvn uses Java %s; set JAVA_HOME to JDK %d or later", m[2], oldestJDK)
+		return ""
 	}
-	return m[1] + " on JDK " + m[2], nil
+	return m[1] + " on JDK " + m[2]
 }
 
 // writeJar writes the Java client, and the POM that names its dependencies. The jar also contains the POM, but
 // Maven 3.8 ignores that copy when it installs a file.
 func (r *release) writeJar(ctx context.Context) error {
+	if r.java == "" {
+		return nil
+	}
 	dir, name := filepath.Join(r.source, "clients/java"), "onced-"+string(r.version)
 	mvn := exec.CommandContext(ctx, "mvn", "--batch-mode", "--quiet", "-Dmaven.test.skip", "-Drevision="+string(r.version), "package")
 	mvn.Dir, mvn.Stdout, mvn.Stderr = dir, os.Stderr, os.Stderr

@@ -36,7 +36,7 @@ type release struct {
 	version version
 	commit  string
 	time    time.Time // of the commit
-	java    string    // versions of Maven and the JDK
+	java    string    // versions of Maven and the JDK, or "" if they are missing
 	source  string    // directory with the files of the commit
 	work    string    // directory for intermediate files
 	out     string    // directory for finished files
@@ -86,10 +86,6 @@ func run(ctx context.Context, name string, platforms []string) error {
 	if _, err := os.Lstat(target); err == nil {
 		return fmt.Errorf("%s already exists; delete it, or choose another version", target)
 	}
-	java, err := findJavaTools(ctx)
-	if err != nil {
-		return err
-	}
 	dist, err := filepath.Abs("dist")
 	if err != nil {
 		return err
@@ -102,7 +98,7 @@ func run(ctx context.Context, name string, platforms []string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	r := &release{version: version, java: java, work: work, source: filepath.Join(work, "source"), out: filepath.Join(work, "out")}
+	r := &release{version: version, work: work, source: filepath.Join(work, "source"), out: filepath.Join(work, "out")}
 	if err := r.checkOut(ctx); err != nil {
 		return err
 	}
@@ -123,6 +119,7 @@ func (r *release) build(ctx context.Context, platforms []string) error {
 	}
 	steps := len(platforms) + 2
 	log.Printf("[1/%d] Release notes and clients", steps)
+	r.findJavaTools(ctx)
 	for _, write := range []func() error{r.writeNotes, r.writeNodePackage, r.writeWheel} {
 		if err := write(); err != nil {
 			return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"cmp"
 	"fmt"
 	"log"
 	"runtime"
@@ -18,7 +19,7 @@ func (r *release) writeNotes() error {
 		return err
 	}
 	return r.write("RELEASE_NOTES.md", fmt.Appendf(nil, "# onced %s\n\n%s\n\nBuilt from commit %s with %s and %s.\n",
-		r.version, changes, r.commit, runtime.Version(), r.java))
+		r.version, changes, r.commit, runtime.Version(), cmp.Or(r.java, "without the Java client")))
 }
 
 // changesOf returns the version's section of the changelog. It falls back to the first section, which has the newest changes.

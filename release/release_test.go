@@ -1,9 +1,6 @@
 package main
 
-import (
-	"strings"
-	"testing"
-)
+import "testing"
 
 // The tests of the finished files are in e2e/install.
 
@@ -34,14 +31,15 @@ func TestChangesOf(t *testing.T) {
 
 func TestJavaTools(t *testing.T) {
 	for java, want := range map[string]string{"17.0.15": "Maven 3.8.7 on JDK 17.0.15", "25": "Maven 3.8.7 on JDK 25", "11.0.2": "", "1.8.0_402": "", "": ""} {
-		got, err := parseJavaTools("\x1b[1mApache Maven 3.8.7\x1b[m\nJava version: " + java + ", vendor: Debian")
-		if got != want || (err != nil) != (want == "") {
-			t.Errorf("Java %s: got %q, %v, want %q", java, got, err, want)
+		got := parseJavaTools("\x1b[1mApache Maven 3.8.7\x1b[m\nJava version: " + java + ", vendor: Debian")
+		if got != want {
+			t.Errorf("Java %s: got %q, want %q", java, got, want)
 		}
 	}
-	t.Chdir(t.TempDir())
 	t.Setenv("PATH", "")
-	if err := run(t.Context(), "1.2.3", nil); err == nil || !strings.Contains(err.Error(), "install maven") {
-		t.Errorf("without Maven: got %v, want advice to install it", err)
+	var r release
+	r.findJavaTools(t.Context())
+	if err := r.writeJar(t.Context()); err != nil {
+		t.Errorf("without Maven, the release must go on: %v", err)
 	}
 }

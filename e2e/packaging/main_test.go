@@ -177,7 +177,6 @@ var releaseTool = shared(func() (string, error) {
 // addRelease copies the clients of release 1.0.0 to the shell's directory.
 func (s shell) addRelease(t *testing.T) {
 	t.Helper()
-	testenv.Programs(t, "javac", "mvn")
 	newProject(t).run(t, `git clone "$1" . && "$2" --clients-only 1.0.0 && cp dist/1.0.0/onced-* "$3"`, repository(t), releaseTool(t), s.dir)
 }
 

@@ -38,11 +38,16 @@ func TestVersionsAgree(t *testing.T) {
 		"package.json":                  `"version": "(.*)"`,
 		"clients/node/package.json":     `"version": "(.*)"`,
 		"clients/python/pyproject.toml": `\nversion = "(.*)"`,
+		"clients/java/pom.xml":          `<revision>(.*)<`,
+		"examples/spring/pom.xml":       `<onced.version>(.*)<`,
+		"clients/java/README.md":        `io.github.onced:onced:([\w.-]+)`,
 		"CHANGELOG.md":                  `\n## (\d\S*)`,
 	} {
 		want := strings.TrimPrefix(Current, "v")
 		if strings.HasSuffix(file, ".toml") {
 			want = strings.Replace(want, "-dev", ".dev0", 1) // PEP 440
+		} else if strings.Contains(file, "/java/") || strings.HasSuffix(file, "/pom.xml") {
+			want = strings.Replace(want, "-dev", "-SNAPSHOT", 1)
 		}
 		content, err := os.ReadFile(file)
 		if err != nil {
