@@ -12,14 +12,12 @@ record Lookups<T>(Cluster cluster, Call.Options<T> options) {
     /** Answers a question about the key. A failure is only logged, because the node asks again. */
     void settleKey(JsonNode question) {
         ObjectNode answer = Json.object().set("token", question.get("token"));
-        long started = System.nanoTime();
         try {
             Optional<T> found = ask(options.lookup(), question);
             found.ifPresent(result -> answer.set("response", encode(result)));
             answer.put("outcome", found.isPresent() ? "executed" : "not_executed");
         } catch (Exception e) {
-            boolean notFound = e instanceof NotExecutedException notExecuted && notExecuted.claim(started);
-            answer.put("outcome", notFound ? "not_executed" : failed(e));
+            answer.put("outcome", failed(e));
         }
         try {
             cluster.call(options.key(), "answer", answer, cluster.timeout);

@@ -1,9 +1,6 @@
 package io.github.onced;
 
-/**
- * Says that the operation has certainly had no effect, so that its key can run again. It also means that in the lookup
- * of a key, so a lookup must never throw it because its own request has failed.
- */
+/** The work throws this if it has certainly had no effect, so that its key can run again. */
 public final class NotExecutedException extends RuntimeException {
     private static final long serialVersionUID = 1;
 

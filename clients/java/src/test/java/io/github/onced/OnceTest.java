@@ -103,6 +103,9 @@ class OnceTest extends ProxiedTest {
         List<Call.Lookup<Optional<Object>>> lookups = new ArrayList<>(List.of(ProxiedTest::failing, question -> null));
         Stream.of(List.of(), Map.of(), "", 0, false, new Object(), Map.of("data", List.of()), new CompletableFuture<>())
                 .forEach(value -> lookups.add(question -> Optional.of(value)));
+        lookups.add(question -> {
+            throw new NotExecutedException("the provider has refused the lookup's own request");
+        });
         for (var lookup : lookups) {
             Call<Object> call = call().scope("s" + lookups.indexOf(lookup)).lookup(lookup);
             assertThrows(IOException.class, () -> call.run(ProxiedTest::failing));

@@ -35,7 +35,7 @@ final class OnceVectors {
     private OnceVectors() { }
 
     static List<DynamicTest> start() {
-        return Stream.of(start("operations.json", 19), start("guards.json", 1), start("requests.json", 20),
+        return Stream.of(start("operations.json", 18), start("guards.json", 1), start("requests.json", 20),
                 start("orders.json", 32), startAccounts()).flatMap(List::stream).toList();
     }
 
@@ -57,6 +57,9 @@ final class OnceVectors {
     }
 
     private static boolean applies(JsonNode vector) {
+        if (vector.at("/calls/0/lookup/throws").asText().equals("not_executed")) {
+            return false; // In Java, only an empty optional means "not found".
+        }
         return vector.path("only").asText("node").equals("node") && vector.get("calls").valueStream()
                 .noneMatch(call -> MISSING.stream().anyMatch(name -> call.has(name) || call.path("during").has(name)));
     }
