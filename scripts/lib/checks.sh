@@ -201,6 +201,38 @@ check_clients() {
 	wait_parts
 }
 
+need_java() {
+	need javac default-jdk-headless
+	need mvn maven
+}
+
+maven() { MAVEN_OPTS="${MAVEN_OPTS-} -XX:TieredStopAtLevel=1" mvn --batch-mode --no-transfer-progress --file clients/java "$@"; }
+
+# The build treats the compiler's warnings as errors, and runs the tests and Checkstyle.
+check_java() {
+	need_java
+	maven clean verify
+}
+
+check_conform() {
+	need_java
+	maven -DskipTests package && ONCED_LONG=1 go_test -count=1 -parallel 4 -timeout 30m ./lab/conform
+}
+
+check_payouts() {
+	need_java
+	want_pip_packages
+	ONCED_LONG=1 go_test -count=1 -v -timeout 30m -run '^TestPayouts$' ./e2e/frameworks || return
+	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
+}
+
+check_generated() {
+	need_java
+	want_npm_packages
+	want_pip_packages
+	ONCED_LONG=1 go_test -count=1 -v -timeout 30m ./e2e/generated
+}
+
 # Repeats the tests of the client and the scenarios of the frameworks with the oldest and the newest Node.js.
 check_versions() {
 	local node nodes
@@ -287,6 +319,7 @@ install_test() { ONCED_INSTALL_TEST=1 go_test -count=1 -v -timeout 30m -run "^$1
 check_release() {
 	(cd release && go vet . && go_test .) || return
 	need_docker
+	need_java
 	need_debian jq python3-wheel rpm skopeo
 	install_test TestRelease
 }

@@ -24,6 +24,7 @@ commands ci timed binary npm pip
 e2e ci timed binary npm pip
 frameworks ci timed binary npm pip
 clients ci timed binary npm pip
+java ci timed binary
 releases ci timed binary
 surface ci timed binary npm
 services ci timed binary
@@ -38,6 +39,7 @@ stripe all timed binary
 console all timed binary
 packages all timed binary npm pip
 bundlers all timed binary
+conform all timed binary
 site all timed binary npm-site
 bench all timed binary
 release long timed
@@ -49,6 +51,8 @@ catchup long timed
 newest long timed binary
 orders long timed binary npm pip
 payments long timed binary npm pip
+payouts long timed binary pip
+generated long timed binary npm pip
 shops long timed binary
 checkout long timed npm pip
 guards long timed binary
