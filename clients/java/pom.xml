@@ -151,6 +151,7 @@
                 <checkstyle config="${rules}">
                   <fileset dir="src" includes="**/*.java"/>
                   <fileset dir="../../examples/spring/src" includes="**/*.java" erroronmissingdir="false"/>
+                  <fileset dir="../../e2e/generated" includes="**/*.java" erroronmissingdir="false"/>
                 </checkstyle>
               </target>
             </configuration>

@@ -62,7 +62,8 @@ class Calls {
       var key = String.join("/", order);
       var pays = new Payment().order(order).proof(true);
       body = new Reserve().fingerprint("f").timeout("10s").pays(pays);
-      pays.answer(new PaymentAnswer().token(reserve(key, body).getQuestion().getToken()).status(PaymentAnswer.StatusEnum.UNPAID));
+      pays.answer(new PaymentAnswer().token(reserve(key,
+              body).getQuestion().getToken()).status(PaymentAnswer.StatusEnum.UNPAID));
       complete(key, new Complete().token(reserve(key, body).getToken()).response(response));
       equal(reader.get(key, null, null, SCOPE, null, null, cluster).getLabels().get("order"), key);
     }
@@ -72,9 +73,11 @@ class Calls {
     holder.renew("job", new Renew().token(token).checkpoint(Map.of("at", "two")), SCOPE, null, null, cluster);
     holder.renew("job", new Renew().token(token), SCOPE, null, null, cluster);
     var results = holder.batch(new Batch().operations(List.of(
-        new Operation().op(Operation.OpEnum.COMPLETE).key("job").scope(SCOPE).token(token).outcome(Operation.OutcomeEnum.UNKNOWN),
+        new Operation().op(Operation.OpEnum.COMPLETE).key("job").scope(SCOPE).token(token)
+                .outcome(Operation.OutcomeEnum.UNKNOWN),
         new Operation().op(Operation.OpEnum.RESERVE).key("job").scope(SCOPE).fingerprint("f"),
-        new Operation().op(Operation.OpEnum.RELEASE).key("job").scope(SCOPE).token(token))), null, null, cluster).getResults();
+        new Operation().op(Operation.OpEnum.RELEASE).key("job").scope(SCOPE).token(token))), null, null,
+                cluster).getResults();
     equal(results.get(0).getStatus(), 200);
     equal(((Map<?, ?>) results.get(1).getCheckpoint()).get("at"), "two");
     equal(results.get(2).getCode(), "stale_token");

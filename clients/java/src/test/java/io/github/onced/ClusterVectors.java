@@ -20,8 +20,8 @@ import org.junit.jupiter.api.DynamicTest;
 /** Runs clusters.json through the public API. */
 final class ClusterVectors {
     private static final JsonNode IDS = Vectors.read("clusters.json").get("ids");
-    /** How often a call that must fail tries each address. The library switches clusters between two tries. */
-    private static final int ROUNDS = 4;
+    /** A call that must fail gets one try for each address, and these. The library switches clusters between tries. */
+    private static final int MORE_TRIES = 2;
 
     private ClusterVectors() { }
 
@@ -52,7 +52,8 @@ final class ClusterVectors {
                     for (JsonNode step : vector.get("steps")) {
                         become(step.get("nodes"));
                         String cluster = step.get("cluster").textValue();
-                        String outcome = call(onced, cluster == null ? ROUNDS * nodes.urls.size() : Integer.MAX_VALUE);
+                        int tries = cluster == null ? nodes.urls.size() + MORE_TRIES : Integer.MAX_VALUE;
+                        String outcome = call(onced, tries);
                         assertEquals(cluster == null ? Set.of() : Set.of(cluster), accepted, step.toString());
                         assertEquals(cluster == null ? "unavailable" : "done", outcome, step.toString());
                     }
@@ -85,7 +86,9 @@ final class ClusterVectors {
 
         private synchronized void serve(int address, String call, JsonNode body, HttpExchange exchange)
                 throws IOException {
-            if (call.equals("reserve") && triesLeft.decrementAndGet() == 0) {
+            // If no address has a node, a new client never gets past its probes, so they count as tries.
+            boolean allDown = addresses != null && addresses.valueStream().allMatch(JsonNode::isEmpty);
+            if ((call.equals("reserve") || allDown) && triesLeft.decrementAndGet() == 0) {
                 caller.interrupt();
             }
             String named = exchange.getRequestHeaders().getFirst("Onced-Cluster");
