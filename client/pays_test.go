@@ -200,6 +200,16 @@ func TestPaysKeepsExplicitDecline(t *testing.T) {
 	}
 }
 
+func TestPaysStoresErrorThatOutcomeAccepts(t *testing.T) {
+	for _, fingerprint := range []func(*http.Request, []byte) string{nil, func(*http.Request, []byte) string { return "own" }} {
+		h := payingShop(newKeeper(), respondingWith(500, ""), saying(onced.OrderUnpaid), func(o *client.Options) {
+			o.Fingerprint, o.Outcome = fingerprint, func(int) client.Outcome { return client.Executed }
+		})
+		send(t, h, payOrder7, "k", 500)
+		send(t, h, payOrder7, "k", 500) // An unknown outcome would be a 409.
+	}
+}
+
 func TestPaysObserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keeper, handler := newKeeper(), respondingWith(402, "") // Only the lookup knows of the payment.

@@ -54,6 +54,9 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 		outcome, reason = Unknown, fmt.Sprintf("the handler wrote %d of %s bytes", r.size, announced)
 	}
 	r.finish()
+	if !reported && outcome == Executed && protect.StatusOutcome(r.status) == Unknown {
+		r.mark = onced.OutcomeExecuted // Otherwise, the node can take the response for a failed payment.
+	}
 	repeats := outcome == NotExecuted && protect.IsRedirect(r.status)
 	if repeats && !o.keepsScope(r.sent.Get("Location")) {
 		outcome, r.mark = Executed, onced.OutcomeDeclined // Nothing has run, so it must not block the order.

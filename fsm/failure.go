@@ -13,10 +13,9 @@ import (
 // failureLevel is the feature level from which such a response is an unknown outcome.
 const failureLevel = 11
 
-// isFailedPayment reports whether a holder's response leaves it open whether the row has paid its order. A gateway has
-// already applied the rules of its route, which can make any status a result.
+// isFailedPayment reports whether a holder's response leaves it open whether the row has paid its order.
 func (x reader) isFailedPayment(id onced.ID, row *Row, response *command.Response) (bool, error) {
-	if !isFailure(response) || row.Service != "" || row.Digest != "" || x.Meta().FeatureLevel() < failureLevel {
+	if !isFailure(response) || row.hasOwnOutcomes() || x.Meta().FeatureLevel() < failureLevel {
 		return false, nil
 	}
 	step := row.extra().Step
@@ -25,6 +24,12 @@ func (x reader) isFailedPayment(id onced.ID, row *Row, response *command.Respons
 	}
 	op, err := x.find(operationID(id, step))
 	return op != nil && op.named() != nil && op.named().Payment == step.Name, err
+}
+
+// hasOwnOutcomes reports whether the holder is a gateway or onced's middleware. Their settings can make any status a result, and
+// release 1.0.0 then stores it without a header.
+func (r *Row) hasOwnOutcomes() bool {
+	return r.Service != "" || r.Digest != "" || r.Request != "" && strings.HasPrefix(r.Fingerprint, "f1:")
 }
 
 // isFailure reports whether a response has the status 408 or a 5xx, and no header declares it a result.

@@ -38,6 +38,7 @@ func (a arguments) addPayment(r *onced.ReserveRequest) {
 		Order: strings.Split(a.values["pays"], ","), Proof: a.has("proof"), Probes: a.has("probes"), Within: a.duration("within"),
 		Name: a.values["pays_name"], Answer: onced.OrderAnswer{Token: onced.Token(a.number("token")), Status: onced.OrderStatus(a.values["says"])},
 	}
+	r.Request = cmp.Or(a.values["request"], r.Request)
 	if a.has("gateway") {
 		r.Service, r.ProbeAfter = "s", 2*time.Second
 	}

@@ -32,7 +32,7 @@ var pageParts = []struct{ name, calls, rows, objects string }{
 	{name: "renew", calls: "renew"},
 	{name: "get", calls: "get"},
 	{name: "list", calls: "list search", objects: "Page"},
-	{name: "resolve", rows: "resolve forget allow"},
+	{name: "resolve", calls: "resolve", rows: "forget allow"},
 	{name: "batch", calls: "batch"},
 	{name: "nodes", rows: "healthz readyz metrics cluster events report diagnosis profile member_add member_remove backup " +
 		"whoami token_list token_create token_revoke token_confirm problems problem openapi"},

@@ -108,9 +108,9 @@ paths:
       description: |
         The call can be repeated as long as the record or its tombstone exists. It continues if the client disconnects.
 
-        From feature level 11, if the record has `pays`, a response with a 5xx status and without the header `Onced-Outcome`
-        counts as an unknown outcome (§3.19), unless a gateway holds the key. The call then returns `200` with the state
-        `unknown`.
+        With `pays`, a response with the status 408 or a 5xx counts as an unknown outcome, unless it has the header
+        `Onced-Outcome: executed` or `declined`. The call then returns `200` with the state `unknown`. This applies from
+        feature level 11, and not to gateways and middleware (§3.19).
       parameters:
         - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {type: string, enum: ['true']}}
       requestBody:
