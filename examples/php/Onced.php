@@ -12,13 +12,15 @@ final class OncedError extends RuntimeException {
 }
 
 final class Onced {
+    public const NOT_FOUND = 'onced: not found';
+
     /** @param list<string> $nodes URLs, such as https://onced-1:8480 */
     public function __construct(private array $nodes, private string $clusterId, private string $token, private ?string $caFile = null) {
         self::check($nodes && !preg_grep('~^https?://\S+$~D', $nodes, PREG_GREP_INVERT), 'each node must be a URL');
         self::check($clusterId && !preg_match('/\s/', $clusterId . $token), 'the cluster ID is missing, or it or the token has white space');
     }
 
-    /** Runs $work once for each key. $work and $lookup return an array, and $lookup returns null for "not found". */
+    /** Runs $work once for each key. $work returns an array. $lookup returns the same array, or Onced::NOT_FOUND. */
     public function once(string $key, string $request, int $timeout, callable $work, ?callable $lookup = null,
         ?array $pays = null, ?callable $orderStatus = null, ?callable $declined = null,
         ?string $account = null, bool $lookupByAccount = false, string $retention = '24h'): ?array {
@@ -27,7 +29,8 @@ final class Onced {
         $call = fn (string $name, array $body): array => $this->call(rawurlencode($key) . "/$name", $body, $account);
         $responseOf = function (array $result) use ($declined): array {
             $json = json_encode($result, JSON_THROW_ON_ERROR | JSON_PRESERVE_ZERO_FRACTION);
-            $headers = $declined && in_array($declined($result), [true, 1], true) ? [['Onced-Outcome', 'declined']] : [];
+            self::check(is_bool($isDecline = $declined ? $declined($result) : false), 'declined must return true or false');
+            $headers = $isDecline ? [['Onced-Outcome', 'declined']] : [];
             return ['status' => 200, 'headers' => $headers] + (strlen($json) > 1 << 20 ? ['body_omitted' => true] : ['body' => $json]);
         };
         $fields = ['fingerprint' => hash('sha256', $request), 'timeout' => "{$timeout}s", 'lease' => ($timeout + 5) . 's',
@@ -48,8 +51,8 @@ final class Onced {
                 $answer = ['answer' => ['token' => $question['token'], 'status' => self::orNull($orderStatus) ?? 'unknown']];
             } elseif ($question) {
                 $finding = self::orNull(fn () => match ($found = $lookup()) {
-                    null => ['outcome' => 'not_executed'],
-                    false, [] => throw new UnexpectedValueException('the lookup must return a result, or null for "not found"'),
+                    self::NOT_FOUND => ['outcome' => 'not_executed'],
+                    null, false, [] => throw new UnexpectedValueException('the lookup must return a result or Onced::NOT_FOUND'),
                     default => ['outcome' => 'executed', 'response' => $responseOf($found)],
                 }) ?? ['outcome' => 'unknown'];
                 self::orNull(fn () => $call('answer', ['token' => $question['token']] + $finding));

@@ -149,7 +149,7 @@ func TestMistakes(t *testing.T) {
 		{"releases after 503", "503-after", reportOutcome, paidTwice, []string{`'complete', ['token' => $token, ` + unknown, `'release', ['token' => $token`}},
 		{"no release", "not-executed", reportOutcome, "never made", []string{`catch (NotExecuted`, `catch (LogicException`}},
 		{"no declines", "decline", reportOutcome, "never made", []string{`[['Onced-Outcome', 'declined']]`, `[]`}},
-		{"only declines", "paid-order", reportOutcome, paidTwice, []string{`in_array($declined($result), [true, 1], true)`, `true`}},
+		{"only declines", "paid-order", reportOutcome, paidTwice, []string{`$declined($result)`, `true`}},
 		{"ignores a lost complete", "unstored", storedResult, "has not stored", []string{complete, `try { ` + complete + ` } catch (OncedError) {}`, `10e9`, `1e9`}},
 		{"ignores a refused complete", "expired-holder", storedResult, "not the result", []string{complete, `try { ` + complete + ` } catch (OncedError) {}`}},
 		{"failed lookup", "failing-lookup", keyQuestions, paidTwice, []string{`?? ['outcome' => 'unknown']`, `?? ['outcome' => 'not_executed']`}},
