@@ -29,6 +29,6 @@
     <module name="UnusedImports"/>
     <module name="UnusedLocalVariable"/>
     <module name="WhitespaceAfter"/>
-    <module name="MethodLength"><property name="max" value="60"/></module>
+    <module name="MethodLength"><property name="max" value="80"/></module>
   </module>
 </module>

@@ -20,7 +20,6 @@ public final class Call<T> {
     private String scope = "";
     private Duration timeout;
     private Duration lease = Duration.ofSeconds(30);
-    private Duration wait = Duration.ZERO;
     private Lookup<Optional<T>> lookup;
     private boolean byAccount;
     private Lookup<OrderStatus> orderLookup;
@@ -41,7 +40,7 @@ public final class Call<T> {
     }
 
     /** A copy of the options for one run. The fields are those that all of its reserves have. */
-    record Options<T>(Key key, ObjectNode fields, Duration timeout, Duration lease, Duration waitFor,
+    record Options<T>(Key key, ObjectNode fields, Duration timeout, Duration lease,
             Lookup<Optional<T>> lookup, boolean byAccount, Lookup<OrderStatus> orderLookup,
             Results<T> results, Predicate<? super T> declined) { }
 
@@ -90,13 +89,6 @@ public final class Call<T> {
         return this;
     }
 
-    /** Sets how long a duplicate waits for the running operation, up to a minute. By default, it does not wait. */
-    public Call<T> waitFor(Duration wait) {
-        Checks.duration("waitFor", wait, Duration.ZERO, Duration.ofMinutes(1));
-        this.wait = wait;
-        return this;
-    }
-
     /**
      * Settles an unknown outcome, and requires {@link #timeout}. The lookup returns the result, or an empty optional
      * if the work has not happened. An ambiguous result, such as {@code false} or an empty list, settles nothing.
@@ -122,7 +114,10 @@ public final class Call<T> {
         return this;
     }
 
-    /** Recognizes a result without an effect. Its key replays it, but another key can pay the order. */
+    /**
+     * Recognizes a result without an effect. Its key replays it, but another key can pay the order. If the predicate
+     * throws, the result counts as a payment.
+     */
     public Call<T> declined(Predicate<? super T> declined) {
         this.declined = Objects.requireNonNull(declined, "declined");
         return this;
@@ -138,7 +133,7 @@ public final class Call<T> {
         Objects.requireNonNull(work, "work");
         Checks.require(timeout != null || lookup == null && orderLookup == null,
                 "lookup and pays require timeout, the longest time that the work can take");
-        var options = new Options<T>(new Key(key, scope, account), fields.deepCopy(), timeout, lease, wait,
+        var options = new Options<T>(new Key(key, scope, account), fields.deepCopy(), timeout, lease,
                 lookup, byAccount, orderLookup, results, declined);
         try {
             cluster.tasks.begin();

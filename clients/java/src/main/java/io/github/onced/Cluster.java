@@ -27,12 +27,12 @@ final class Cluster {
     }
 
     /** Reserves a key with a new owner. After a failure, it cancels that owner if a try may have taken effect. */
-    Reply reserve(Key key, ObjectNode fields, Duration lease, Deadline wait) {
+    Reply reserve(Key key, ObjectNode fields, Duration lease) {
         ObjectNode owner = Json.object().put("owner", UUID.randomUUID().toString());
         Deadline halfLease = Deadline.after(lease.dividedBy(2));
         AtomicBoolean unsure = new AtomicBoolean();
         try {
-            Reply reply = send(key, "reserve", fields.deepCopy().setAll(owner), timeout, wait, unsure);
+            Reply reply = send(key, "reserve", fields.deepCopy().setAll(owner), timeout, unsure);
             if (reply.json().path("repeated").asBoolean() && halfLease.hasPassed()) {
                 unsure.set(true);
                 throw OncedException.unavailable("the lease may have ended before the reservation arrived", null);
@@ -52,7 +52,7 @@ final class Cluster {
     /** Makes a call. If the node refuses the response in it, it removes that response's body, and tries again. */
     JsonNode call(Key key, String action, ObjectNode body, Duration limit) {
         try {
-            return send(key, action, body, limit, Deadline.after(Duration.ZERO), new AtomicBoolean()).json();
+            return send(key, action, body, limit, new AtomicBoolean()).json();
         } catch (OncedException e) {
             if (e.is("response_too_large", "request_too_large", "invalid_request")
                     && body.get("response") instanceof ObjectNode response && response.has("body")) {
@@ -63,20 +63,17 @@ final class Cluster {
         }
     }
 
-    private Reply send(Key key, String action, ObjectNode body, Duration limit, Deadline wait, AtomicBoolean unsure) {
-        Deadline deadline = Deadline.after(limit.plusMillis(wait.millis()));
+    private Reply send(Key key, String action, ObjectNode body, Duration limit, AtomicBoolean unsure) {
+        Deadline deadline = Deadline.after(limit);
         Map<URI, String> failures = new TreeMap<>();
         int first = preferred.get();
         try {
             for (int tries = 0; tries == 0 || !deadline.hasPassed(); tries++) {
                 int index = (first + tries) % nodes.size();
-                if (action.equals("reserve")) {
-                    body.put("wait", wait.millis() + "ms");
-                }
                 binding.choose(deadline);
                 // A node that hangs must leave time for those that have not been tried.
-                long share = (deadline.millis() - wait.millis()) / (tries < nodes.size() - 1 ? 2 : 1);
-                long millis = Math.max(Math.min(share, TRY_MILLIS), 50) + wait.millis();
+                long share = deadline.millis() / (tries < nodes.size() - 1 ? 2 : 1);
+                long millis = Math.max(Math.min(share, TRY_MILLIS), 50);
                 Reply reply = binding.send(nodes.get(index), key, action, body.toString(), millis);
                 if (reply.accepts(action)) {
                     return reply;

@@ -11,9 +11,9 @@ import java.util.Base64;
 /** Identifies a record. The account can be null. */
 record Key(String name, String scope, String account) {
     Key {
-        if (name == null || name.equals("null") || !name.matches("[ -~]{1,255}")) {
+        if (name == null || !name.matches("[ -~]{1,255}") || name.matches("(.*\\P{Alnum})?null(\\P{Alnum}.*)?")) {
             throw new OncedException("idempotency_key_invalid", Retry.FIX,
-                    "a key has 1 to 255 printable ASCII characters, and is not \"null\"", null);
+                    "a key has 1 to 255 printable ASCII characters, without the word \"null\"", null);
         }
     }
 

@@ -6,6 +6,7 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.*;
 import java.util.stream.Stream;
+import java.util.stream.StreamSupport;
 
 /** Runs the user's lookups. Anything but a clear answer is "unknown". The node decides whether an answer counts. */
 record Lookups<T>(Cluster cluster, Call.Options<T> options) {
@@ -46,14 +47,19 @@ record Lookups<T>(Cluster cluster, Call.Options<T> options) {
         Results.requireData(result.getClass());
         ObjectNode response = options.results().encode(result, options.declined());
         JsonNode json = Json.parse(response.path("body").asText());
-        boolean isEmpty = switch (json.getNodeType()) {
-            case STRING -> json.asText().isEmpty();
-            case NUMBER, BOOLEAN -> json.asDouble() == 0;
-            default -> json.isEmpty()
-                    || Stream.of("data", "rows").map(json::path).anyMatch(list -> list.isArray() && list.isEmpty());
-        };
+        boolean isEmpty = isBlank(json)
+                || Stream.of("data", "rows").map(json::path).anyMatch(list -> list.isArray() && list.isEmpty());
         Checks.require(!isEmpty, "the lookup's result is empty; return Optional.empty() if nothing has happened");
         return response;
+    }
+
+    /** Reports whether a value has only defaults, as when a lenient mapper has read the body of an error. */
+    private static boolean isBlank(JsonNode json) {
+        return switch (json.getNodeType()) {
+            case STRING -> json.asText().isEmpty();
+            case NUMBER, BOOLEAN -> json.asDouble() == 0;
+            default -> StreamSupport.stream(json.spliterator(), false).allMatch(Lookups::isBlank);
+        };
     }
 
     private String failed(Exception error) {

@@ -8,7 +8,7 @@ import java.util.concurrent.TimeUnit;
 
 /** One run of a call: reserves the key, runs the work, and records its outcome. */
 final class Operation<T> {
-    private static final int MAX_QUESTIONS = 3; // of each kind, once the call no longer waits
+    private static final int MAX_QUESTIONS = 3; // of each kind
     private static final Duration RECORD_LIMIT = Duration.ofMinutes(5);
 
     private final Cluster cluster;
@@ -54,7 +54,6 @@ final class Operation<T> {
     /** Answers questions until the reply is a reservation or a replay. */
     private Reply reserve() {
         Lookups<T> lookups = new Lookups<>(cluster, options);
-        Deadline wait = Deadline.after(options.waitFor());
         ObjectNode base = options.fields().deepCopy();
         if (options.lookup() != null) {
             String account = options.key().account();
@@ -65,7 +64,7 @@ final class Operation<T> {
         int aboutOrder = 0;
         while (aboutKey < MAX_QUESTIONS) {
             reservedAt = System.nanoTime();
-            Reply reply = cluster.reserve(options.key(), fields, options.lease(), wait);
+            Reply reply = cluster.reserve(options.key(), fields, options.lease());
             if (reply.status() != 202) {
                 return reply;
             }
@@ -74,7 +73,7 @@ final class Operation<T> {
             if (!question.path("order").asBoolean()) {
                 aboutKey++;
                 lookups.settleKey(question);
-            } else if (wait.hasPassed() && ++aboutOrder > MAX_QUESTIONS) {
+            } else if (++aboutOrder > MAX_QUESTIONS) {
                 throw new OncedException("request_in_progress", Retry.SAME_KEY,
                         "the order has changed during each lookup, or the lookups took too long", null);
             } else {
@@ -125,9 +124,8 @@ final class Operation<T> {
         for (long pause = 20; true; pause = Math.min(2 * pause, 2000)) {
             try {
                 if (token == 0) { // The work has run, so this reserve needs no lookup, and no permission to pay.
-                    ObjectNode fields = options.fields();
-                    Reply reply = cluster.reserve(options.key(), fields.put("observe_guards", fields.has("pays")),
-                            options.lease(), Deadline.after(Duration.ZERO));
+                    ObjectNode fields = options.fields().put("observe_guards", options.orderLookup() != null);
+                    Reply reply = cluster.reserve(options.key(), fields, options.lease());
                     if (reply.status() == 200) {
                         return new Recorded(null, reply.json().get("response"));
                     }

@@ -86,16 +86,19 @@ final class ClusterVectors {
 
         private synchronized void serve(int address, String call, JsonNode body, HttpExchange exchange)
                 throws IOException {
+            if (call.equals("release")) { // The cancel of an interrupted call must not reach into the next step.
+                ObjectNode refusal = Json.object().put("status", 403);
+                refusal.putObject("body").put("code", "forbidden").put("retry", "fix");
+                VectorNodes.send(exchange, refusal);
+                return;
+            }
             // If no address has a node, a new client never gets past its probes, so they count as tries.
             boolean allDown = addresses != null && addresses.valueStream().allMatch(JsonNode::isEmpty);
             if ((call.equals("reserve") || allDown) && triesLeft.decrementAndGet() == 0) {
                 caller.interrupt();
             }
             String named = exchange.getRequestHeaders().getFirst("Onced-Cluster");
-            if (addresses == null) { // The remaining cancels must succeed, because close waits for them.
-                exchange.getResponseHeaders().set("Onced-Cluster", named);
-                VectorNodes.send(exchange, VectorNodes.ACCEPTED.get(call));
-            } else if (!addresses.get(address).isEmpty()) {
+            if (addresses != null && !addresses.get(address).isEmpty()) {
                 JsonNode nodes = addresses.get(address);
                 int turn = turns.merge(address, 1, Integer::sum) - 1;
                 VectorNodes.send(exchange, reply(nodes.get(turn % nodes.size()), call, named));

@@ -67,7 +67,7 @@ final class FailoverVectors {
                     return result;
                 }
                 Duration lease = Vectors.duration(vector.path("lease").asText("30s"));
-                Reply reply = cluster.reserve(KEY, Json.object(), lease, Deadline.after(Duration.ZERO));
+                Reply reply = cluster.reserve(KEY, Json.object(), lease);
                 return reply.status() == 201 ? result.set("token", reply.json().get("token"))
                         : result.put("replayed", true).set("status", reply.json().at("/response/status"));
             } catch (OncedException e) {

@@ -44,7 +44,7 @@ class OnceTest extends ProxiedTest {
                 () -> onced.once(key, String.class).lookup(ProxiedTest::never).run(ProxiedTest::never));
         mistakes.forEach(mistake -> assertThrows(IllegalArgumentException.class, mistake));
         assertCode("idempotency_key_invalid", () -> onced.once(null, String.class).run(ProxiedTest::never));
-        assertCode("idempotency_key_invalid", () -> onced.once("null", String.class).run(ProxiedTest::never));
+        assertCode("idempotency_key_invalid", () -> onced.once("a-" + null, String.class).run(ProxiedTest::never));
         assertEquals(Map.of(), sent);
     }
 
@@ -101,7 +101,8 @@ class OnceTest extends ProxiedTest {
     @Test
     void settlesNothingAfterAnAmbiguousLookup() {
         List<Call.Lookup<Optional<Object>>> lookups = new ArrayList<>(List.of(ProxiedTest::failing, question -> null));
-        Stream.of(List.of(), Map.of(), "", 0, false, new Object(), Map.of("data", List.of()), new CompletableFuture<>())
+        Stream.of(List.of(), Map.of(), "", 0, false, new Object(), Map.of("data", List.of(), "object", "list"),
+                Map.of("id", Optional.empty(), "declined", false), new CompletableFuture<>())
                 .forEach(value -> lookups.add(question -> Optional.of(value)));
         lookups.add(question -> {
             throw new NotExecutedException("the provider has refused the lookup's own request");
@@ -126,7 +127,15 @@ class OnceTest extends ProxiedTest {
     @Test
     void runsOnceInManyThreads() throws Exception {
         AtomicInteger runs = new AtomicInteger();
-        Callable<Object> task = () -> call().waitFor(MINUTE).run(attempt -> runs.incrementAndGet());
+        Callable<Object> task = () -> {
+            while (true) {
+                try {
+                    return call().run(attempt -> runs.incrementAndGet());
+                } catch (OncedException e) {
+                    assertEquals(Retry.SAME_KEY, e.retry());
+                }
+            }
+        };
         for (var result : Tasks.POOL.invokeAll(Collections.nCopies(16, task))) {
             assertEquals(1, result.get());
         }
