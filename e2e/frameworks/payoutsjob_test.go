@@ -69,6 +69,7 @@ type worker struct {
 func (d *payday) startWorker(name, clusterID string) *worker {
 	w := &worker{T: d.T, log: filepath.Join(d.TempDir(), "worker.log"), done: make(chan struct{})}
 	w.cmd = exec.Command("java", append(strings.Fields(lightJVM), "-jar", d.jar, "--provider.url="+d.transfers+name, "--provider.timeout=5s",
+		"--spring.http.clients.read-timeout=5s",
 		"--spring.task.execution.pool.core-size=64", // Most threads wait for another worker.
 		"--logging.level.com.example=debug", "--logging.pattern.console=%m%n", "--logging.charset.console=UTF-8")...)
 	w.cmd.Env = append(d.environment(), "ONCED_CLUSTER_ID="+clusterID)

@@ -18,11 +18,13 @@ class PayoutJob implements CommandLineRunner, ExitCodeGenerator {
     private static final Logger LOG = LoggerFactory.getLogger(PayoutJob.class);
 
     private final PayoutService payouts;
+    private final Provider provider;
     private final AsyncTaskExecutor executor;
     private volatile boolean failed;
 
-    PayoutJob(PayoutService payouts, AsyncTaskExecutor executor) {
+    PayoutJob(PayoutService payouts, Provider provider, AsyncTaskExecutor executor) {
         this.payouts = payouts;
+        this.provider = provider;
         this.executor = executor;
     }
 
@@ -58,7 +60,8 @@ class PayoutJob implements CommandLineRunner, ExitCodeGenerator {
             Transfer transfer = payouts.pay(payout);
             return (transfer.paid() ? "paid " : "declined ") + transfer.id();
         } catch (OncedException e) {
-            if (e.code().equals("guard_already_done")) {
+            // The refusal alone is no proof of a transfer.
+            if (e.code().equals("guard_already_done") && provider.isPaid(payout.order())) {
                 return "the order is already paid";
             }
             throw e;
