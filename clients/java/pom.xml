@@ -107,6 +107,17 @@
             </manifestEntries>
           </archive>
         </configuration>
+        <executions>
+          <!-- An IDE shows the Javadoc from this jar. -->
+          <execution>
+            <id>sources</id>
+            <goals><goal>jar</goal></goals>
+            <configuration>
+              <classifier>sources</classifier>
+              <classesDirectory>src/main/java</classesDirectory>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
       <!-- Ant replaces the plugins for dependencies and for Checkstyle, which download far more files. -->
       <plugin>

@@ -14,7 +14,8 @@ public final class OncedException extends RuntimeException {
     private final Retry retry;
     private final Duration retryAfter;
 
-    OncedException(String code, Retry retry, String detail, Throwable cause) {
+    /** Creates an error, for example for a test. The cause can be null. */
+    public OncedException(String code, Retry retry, String detail, Throwable cause) {
         this(code, retry, detail, cause, Json.object());
     }
 

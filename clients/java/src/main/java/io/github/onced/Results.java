@@ -46,14 +46,24 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
             response.put("body_omitted", true);
             headers.addArray().add("Onced-Types").add("none");
         }
-        try {
-            if (declined.test(result)) {
-                headers.addArray().add("Onced-Outcome").add("declined");
-            }
-        } catch (Throwable e) {
-            Onced.LOG.log(Level.ERROR, "the predicate declined failed, so the result counts as a success", e);
+        boolean isDecline = test(declined, result);
+        if (isDecline) {
+            headers.addArray().add("Onced-Outcome").add("declined");
+        }
+        if (isDecline != test(declined, asStored(result, response))) {
+            Onced.LOG.log(Level.ERROR, "JSON loses whether a " + type.toCanonical() + " is declined; use a record");
+            response.put("body_omitted", true).remove("body");
         }
         return response;
+    }
+
+    private boolean test(Predicate<? super T> declined, T result) {
+        try {
+            return declined.test(result);
+        } catch (Throwable e) {
+            Onced.LOG.log(Level.ERROR, "the predicate declined failed, so the result counts as a success", e);
+            return false;
+        }
     }
 
     T decode(JsonNode response) {
@@ -65,7 +75,7 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
                     ? response.get("body_base64").binaryValue() : response.path("body").asText().getBytes(UTF_8);
             return body.length == 0 ? null
                     : mapper.readerFor(type).without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES).readValue(body);
-        } catch (IOException | RuntimeException e) {
+        } catch (Throwable e) {
             throw new OncedException("response_not_kept", Retry.STOP,
                     "the operation is done, but its result is not available as " + type.toCanonical(), e);
         }

@@ -87,4 +87,30 @@ class ResultsTest extends ProxiedTest {
         assertNotEquals(Fingerprint.of(Long.MAX_VALUE), Fingerprint.of(Long.MAX_VALUE - 1));
         assertNotEquals(Fingerprint.of(0.1), Fingerprint.of(new BigDecimal("0.10000000000000000001")));
     }
+
+    static class Charge {
+        private long cents;
+
+        public String getCurrency() {
+            return "EUR";
+        }
+    }
+
+    static final class Decline extends Charge { }
+
+    @Test
+    void keepsFieldsWithoutGetters() {
+        Charge charge = new Charge();
+        charge.cents = 100;
+        assertEquals(100, onced.once(key, Charge.class).request(charge).run(attempt -> charge).cents);
+        charge.cents = 999;
+        assertCode("idempotency_conflict", () -> call().request(charge).run(ProxiedTest::never));
+    }
+
+    @Test
+    void neverReplaysADeclineAsASuccess() {
+        Call<Charge> call = onced.once(key, Charge.class).declined(Decline.class::isInstance);
+        assertEquals(Decline.class, call.run(attempt -> new Decline()).getClass());
+        assertCode("response_not_kept", () -> call.run(ProxiedTest::never));
+    }
 }
