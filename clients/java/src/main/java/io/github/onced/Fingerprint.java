@@ -3,6 +3,8 @@ package io.github.onced;
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.fasterxml.jackson.annotation.JsonAutoDetect.Visibility;
+import com.fasterxml.jackson.annotation.PropertyAccessor;
 import com.fasterxml.jackson.core.JsonGenerator;
 import com.fasterxml.jackson.databind.*;
 import com.fasterxml.jackson.databind.module.SimpleModule;
@@ -16,6 +18,7 @@ import javax.crypto.spec.SecretKeySpec;
 /** Computes the fingerprint of a request like the Go package fingerprint. Encoded strings have a byte per character. */
 final class Fingerprint {
     private static final ObjectMapper MAPPER = Json.MAPPER.copy()
+            .setVisibility(PropertyAccessor.FIELD, Visibility.ANY) // An amount without a getter counts too.
             .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
             .registerModule(new SimpleModule("sets").addSerializer(Set.class, new SetSerializer()));
 

@@ -1,7 +1,5 @@
 package io.github.onced;
 
-import com.fasterxml.jackson.annotation.JsonAutoDetect.Visibility;
-import com.fasterxml.jackson.annotation.PropertyAccessor;
 import com.fasterxml.jackson.core.StreamWriteFeature;
 import com.fasterxml.jackson.databind.*;
 import com.fasterxml.jackson.databind.json.JsonMapper;
@@ -14,7 +12,6 @@ import java.io.IOException;
 final class Json {
     static final ObjectMapper MAPPER = JsonMapper.builder()
             .addModules(new JavaTimeModule(), new Jdk8Module())
-            .visibility(PropertyAccessor.FIELD, Visibility.ANY) // An amount without a getter must not vanish.
             .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS, SerializationFeature.WRITE_DURATIONS_AS_TIMESTAMPS)
             .disable(DeserializationFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
             .enable(StreamWriteFeature.USE_FAST_DOUBLE_WRITER) // Double.toString differs between releases of Java.

@@ -49,7 +49,7 @@ record Lookups<T>(Cluster cluster, Call.Options<T> options) {
         JsonNode json = Json.parse(response.path("body").asText());
         boolean isEmpty = isBlank(json)
                 || Stream.of("data", "rows").map(json::path).anyMatch(list -> list.isArray() && list.isEmpty());
-        Checks.require(!isEmpty, "the lookup's result is empty; return Optional.empty() if nothing has happened");
+        Checks.require(!isEmpty, "the lookup's result is blank or cannot be stored, so it settles nothing");
         return response;
     }
 

@@ -41,18 +41,17 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
             // Jackson needs a generic type to write the type IDs of its elements.
             ObjectWriter writer = type.hasGenericTypes() ? mapper.writerFor(type) : mapper.writer();
             response.put("body", new String(writer.writeValueAsBytes(result), UTF_8));
+            T copy = decode(response);
+            // A user's mapper can change values on purpose, such as a time zone.
+            boolean isEqual = mapper != Json.MAPPER || Fingerprint.of(result).equals(Fingerprint.of(copy));
+            Checks.require(isEqual && test(declined, result) == test(declined, copy), "JSON changes the result");
         } catch (Throwable e) {
-            Onced.LOG.log(Level.ERROR, "a result cannot be encoded as JSON, so it cannot be replayed", e);
-            response.put("body_omitted", true);
+            Onced.LOG.log(Level.ERROR, "a " + type.toCanonical() + " cannot be replayed; return a record", e);
+            response.put("body_omitted", true).remove("body");
             headers.addArray().add("Onced-Types").add("none");
         }
-        boolean isDecline = test(declined, result);
-        if (isDecline) {
+        if (test(declined, result)) {
             headers.addArray().add("Onced-Outcome").add("declined");
-        }
-        if (isDecline != test(declined, asStored(result, response))) {
-            Onced.LOG.log(Level.ERROR, "JSON loses whether a " + type.toCanonical() + " is declined; use a record");
-            response.put("body_omitted", true).remove("body");
         }
         return response;
     }
@@ -75,7 +74,7 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
                     ? response.get("body_base64").binaryValue() : response.path("body").asText().getBytes(UTF_8);
             return body.length == 0 ? null
                     : mapper.readerFor(type).without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES).readValue(body);
-        } catch (Throwable e) {
+        } catch (IOException | RuntimeException e) {
             throw new OncedException("response_not_kept", Retry.STOP,
                     "the operation is done, but its result is not available as " + type.toCanonical(), e);
         }

@@ -99,10 +99,11 @@ class ResultsTest extends ProxiedTest {
     static final class Decline extends Charge { }
 
     @Test
-    void keepsFieldsWithoutGetters() {
+    void noticesFieldsWithoutGetters() {
         Charge charge = new Charge();
         charge.cents = 100;
         assertEquals(100, onced.once(key, Charge.class).request(charge).run(attempt -> charge).cents);
+        assertCode("response_not_kept", () -> call().request(charge).run(ProxiedTest::never));
         charge.cents = 999;
         assertCode("idempotency_conflict", () -> call().request(charge).run(ProxiedTest::never));
     }
