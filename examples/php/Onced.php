@@ -25,7 +25,7 @@ final class Onced {
         ?array $pays = null, ?callable $orderStatus = null, ?callable $declined = null,
         ?string $account = null, bool $lookupByAccount = false, string $retention = '24h'): ?array {
         self::check(preg_match('/^[\w.:@-]+$/D', $account ?? '-') === 1, 'the account is not a valid tenant');
-        self::check($timeout > 0 && ($pays === null || $orderStatus), 'the timeout must be positive, and pays requires orderStatus');
+        self::check($timeout > 0 && isset($pays) === isset($orderStatus), 'the timeout must be positive, and pays and orderStatus need each other');
         $call = fn (string $name, array $body): array => $this->call(rawurlencode($key) . "/$name", $body, $account);
         $responseOf = function (array $result) use ($declined): array {
             $json = json_encode($result, JSON_THROW_ON_ERROR | JSON_PRESERVE_ZERO_FRACTION);

@@ -27,7 +27,7 @@ while ($line = fgets(STDIN)) {
             work: fn () => provider('POST', $call->work, 429) ?? throw new NotExecuted(),
             lookup: $call->lookup === null ? null : fn () => provider('GET', $call->lookup, 404) ?? Onced::NOT_FOUND,
             pays: $call->order === null ? null : ['order' => $call->order, 'proof' => true],
-            orderStatus: fn () => provider('GET', $call->order_lookup)['status'],
+            orderStatus: $call->order === null ? null : fn () => provider('GET', $call->order_lookup)['status'],
             declined: fn (array $result) => $result['declined'] ?? false,
         )];
     } catch (OncedError $error) {

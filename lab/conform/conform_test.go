@@ -157,6 +157,7 @@ func TestMistakes(t *testing.T) {
 		{"empty lookup", "restore", byAccount, "outcome_unknown", []string{account, `new stdClass()`}},
 		{"always by account", "restore-accounts", byAccount, "another payment", []string{account, `['by_account' => true]`}},
 		{"failed order lookup", "failing-lookup-pays", orderQuestions, paidTwice, []string{askOrder, `self::orNull($orderStatus) ?? 'unpaid'`}},
+		{"pending is unpaid", "pending-order", orderQuestions, paidTwice, []string{askOrder, `$orderStatus() === 'paid' ? 'paid' : 'unpaid'`}},
 		{"reused status", "expired-question", orderQuestions, "no lookup after", []string{askOrder, `$status ??= ` + askOrder}},
 		{"no pays", "restore-pays", orderQuestions, paidTwice, []string{`$pays + $answer`, `null`}},
 	} {

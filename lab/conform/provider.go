@@ -57,6 +57,8 @@ func (l *lab) provide(w http.ResponseWriter, r *http.Request) {
 		c.note = "unpaid"
 		if slices.ContainsFunc(landed, j.isPaidBy) {
 			c.note = "paid"
+		} else if t.isPending {
+			c.note = "pending"
 		}
 		body = map[string]string{"status": c.note}
 	default:

@@ -69,6 +69,7 @@ var scenarios = []scenario{
 	{"decline", "After a decline, another key pays the order.", reportOutcome, pays, decline(200)},
 	{"found-decline", "A lookup finds a decline, and another key pays the order.", keyQuestions, lookup | pays | short, decline(503)},
 	{"paid-order", "Other keys try to pay an order that is paid.", orderQuestions, pays, paidOrder},
+	{"pending-order", "Another payment of the order is pending.", orderQuestions, pays, pendingOrder},
 	{"expired-question", "The answer about an order arrives too late.", orderQuestions, pays | short, expiredQuestion},
 	{"failing-lookup", "The lookup of a paid key fails for a while.", keyQuestions, lookup | short, failingLookup},
 	{"failing-lookup-pays", "The lookup of a paid order fails for a while.", orderQuestions, pays | short, failingLookup},
@@ -320,6 +321,13 @@ func paidOrder(t *trial, j job) {
 	}
 	t.rule = reportOutcome
 	t.settle(t.newJob("-third"))
+}
+
+func pendingOrder(t *trial, j job) {
+	t.isPending, t.ledger = true, []charge{{payment: j.payment, lands: time.Now().Add(time.Hour)}}
+	t.wantRetry(t.retryUntil(j, func() bool { return t.last(func(c *call) bool { return c.op == "order" }) != nil }))
+	t.ledger[0].lands = time.Now()
+	t.settle(j)
 }
 
 func expiredQuestion(t *trial, j job) {

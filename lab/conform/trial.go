@@ -29,6 +29,7 @@ type trial struct {
 	driverCtx          context.Context // kills the driver of a running job when it ends
 	timeout            time.Duration   // of the work
 	nextWork           behavior
+	isPending          bool // The order has a payment that has not landed yet.
 	lookupsFail        bool
 	onRequest, onReply func(*call) action
 
