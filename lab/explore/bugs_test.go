@@ -59,7 +59,7 @@ var bugs = []bug{{
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "a completion needs no token",
-	file: "fsm/holder.go", old: "case row == nil || row.Token != c.Token:\n		return row, OutcomeStaleToken, nil\n	case row.awaitsResponse", new: "case row == nil:\n		return row, OutcomeStaleToken, nil\n	case row.awaitsResponse",
+	file: "fsm/holder.go", old: "case row == nil || row.Token != c.Token:\n		return row, OutcomeStaleToken, nil\n	}", new: "case row == nil:\n		return row, OutcomeStaleToken, nil\n	}",
 	scenario: "retry", broken: "belongs to another payload",
 }, {
 	name: "a release needs no token",
