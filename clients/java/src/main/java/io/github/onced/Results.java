@@ -37,6 +37,7 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
         ObjectNode response = Json.object().put("status", 200);
         ArrayNode headers = response.putArray("headers");
         headers.addArray().add("Content-Type").add("application/json");
+        boolean isDecline = test(declined, result);
         try {
             // Jackson needs a generic type to write the type IDs of its elements.
             ObjectWriter writer = type.hasGenericTypes() ? mapper.writerFor(type) : mapper.writer();
@@ -44,13 +45,13 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
             T copy = decode(response);
             // A user's mapper can change values on purpose, such as a time zone.
             boolean isEqual = mapper != Json.MAPPER || Fingerprint.of(result).equals(Fingerprint.of(copy));
-            Checks.require(isEqual && test(declined, result) == test(declined, copy), "JSON changes the result");
+            Checks.require(isEqual && isDecline == test(declined, copy), "JSON changes the result");
         } catch (Throwable e) {
             Onced.LOG.log(Level.ERROR, "a " + type.toCanonical() + " cannot be replayed; return a record", e);
             response.put("body_omitted", true).remove("body");
             headers.addArray().add("Onced-Types").add("none");
         }
-        if (test(declined, result)) {
+        if (isDecline) {
             headers.addArray().add("Onced-Outcome").add("declined");
         }
         return response;
