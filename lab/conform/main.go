@@ -45,7 +45,7 @@ ONCED_CLUSTER_ID set. For each line on stdin, a driver calls its client's once o
   lookup    Unless it is null, GET it to look the key up. 200 has the result, 404 means "not
             found", and any other status is a failure. It does not check the account.
   order     Unless it is null, the call pays this order, with proof. GET order_lookup to look it
-            up. 200 has {"status": "paid"} or "unpaid", and any other status is a failure.
+            up. 200 has {"status": "paid"}, "unpaid", or "pending". Any other response is a failure.
 
 The driver then prints one of these lines, and flushes stdout. Its logs belong on stderr.
 

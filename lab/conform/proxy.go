@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/nodes"
 )
@@ -111,7 +112,7 @@ func (p proxy) relayBatch(w http.ResponseWriter, r *http.Request, operations []j
 func (p proxy) relay(w http.ResponseWriter, r *http.Request, key, op string, body []byte, isBatch bool) (status int, reply []byte) {
 	c := call{to: p.node.Name, op: op, key: key, text: compact(body), hasCluster: r.Header.Get(wire.ClusterHeader) == p.clusterID}
 	_ = json.Unmarshal(body, &c.sent) // The node reports invalid requests.
-	c.tenant = cmp.Or(c.sent.Tenant, r.Header.Get("Onced-Tenant"))
+	c.tenant = cmp.Or(c.sent.Tenant, r.Header.Get(httpapi.TenantHeader))
 	if isBatch {
 		body = fmt.Appendf(nil, `{"operations":[%s]}`, body)
 	}
