@@ -24,6 +24,7 @@ import tempfile
 import threading
 import time
 import unittest
+import unittest.mock
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -162,6 +163,16 @@ def eventually(condition):
             raise AssertionError("the condition did not become true")
         time.sleep(0.05)
     return result
+
+
+def patch_in_thread(owner, name, replacement):
+    """Replaces a function for the current thread only, because the client's threads outlive the test that started them."""
+    original, thread = getattr(owner, name), threading.get_ident()
+
+    def choose(*arguments, **options):
+        return (replacement if threading.get_ident() == thread else original)(*arguments, **options)
+
+    return unittest.mock.patch.object(owner, name, choose)
 
 
 def require(*modules):

@@ -3,7 +3,6 @@
 import asyncio
 import threading
 import unittest
-import unittest.mock
 import urllib.request
 import uuid
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -139,7 +138,7 @@ class SendOnce(unittest.TestCase):
         thread.start()
         request = urllib.request.Request(f"http://127.0.0.1:{server.server_port}/charge", b"{}", method=method)
         try:
-            with unittest.mock.patch.object(onced.time, "sleep"):
+            with support.patch_in_thread(onced.time, "sleep", lambda _: None):
                 return onced.send_once(request, onced.new_key(), timeout=10)
         finally:
             server.shutdown()

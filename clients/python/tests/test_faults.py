@@ -221,7 +221,7 @@ class Faults(unittest.TestCase):
         together._parties = 1
         now = time.monotonic()
         for later in now + 40, now + 80:
-            with unittest.mock.patch.object(onced.time, "monotonic", lambda: later):
+            with support.patch_in_thread(time, "monotonic", lambda: later):
                 client.release("k", 1)
         self.assertEqual(len(client.nodes[0].idle), 1)
 

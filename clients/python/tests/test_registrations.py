@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -17,9 +18,9 @@ from pathlib import Path
 from unittest import mock
 
 import support
-from support import TIMEOUT, eventually, onced
+from support import TIMEOUT, eventually, onced, patch_in_thread
 
-CLOSING, POLLING = (onced._closing, onced._polling) if support.MODULES else (onced, onced)
+POLLING = onced._polling if support.MODULES else onced
 HELPER = "def register(client, value): return client.operation('shop', lambda *_: value, timeout=30)"
 
 
@@ -51,11 +52,17 @@ class Case(unittest.TestCase):
         return call
 
     def seconds_to_close(self, operation):
-        """Closes an operation in virtual time, in which each check takes a second."""
-        with mock.patch.object(CLOSING, "time") as clock, mock.patch.object(CLOSING, "_CLOSE_PAUSE", 0):
-            clock.monotonic.side_effect = range(1000)
+        """Closes an operation in virtual time, which passes only while this thread sleeps."""
+        now = 0
+
+        def sleep(seconds):
+            nonlocal now
+            now += seconds
+            self.assertLess(now, 1000, "close does not give up")
+
+        with patch_in_thread(time, "monotonic", lambda: now), patch_in_thread(time, "sleep", sleep):
             operation.close()
-        return max(clock.monotonic.call_count - 2, 0)
+        return round(now)
 
 
 class Closing(Case):

@@ -7,6 +7,7 @@ import logging
 import logging.handlers
 import multiprocessing
 import re
+import socket
 import subprocess
 import sys
 import threading
@@ -416,7 +417,7 @@ class Memory(Base):
     def test_needs_no_sockets_or_threads(self):
         post = self.flask(key=lambda _: "order-1", account=lambda _: 7, scope="shop", **LOOKUP)
         self.memory.stage_unknown("order-1", account=7, scope="shop")
-        with mock.patch("socket.socket", fail), mock.patch("threading.Thread.start", fail), \
+        with support.patch_in_thread(socket.socket, "__init__", fail), support.patch_in_thread(threading.Thread, "start", fail), \
                 mock.patch.object(self.memory._table, "answer", wraps=self.memory._table.answer) as answer:
             self.assertEqual([post().headers["Idempotency-Replayed"] for _ in range(2)], ["false", "true"])
         self.assertEqual((self.runs, answer.call_count), (["charge"], 1))
