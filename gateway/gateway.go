@@ -93,8 +93,8 @@ const (
 )
 
 const (
-	maxRequestHead = 64 << 10 // bytes
-	idleTimeout    = 2 * time.Minute
+	maxRequestHead = 64 << 10          // bytes
+	idleTimeout    = 620 * time.Second // longer than the fixed 600 seconds of Google Cloud's load balancer
 	// maxFrame is the size of the largest HTTP/2 frame from a client. A handler receives nothing of a frame before its end,
 	// so a larger one would look like a pause on a slow link.
 	maxFrame = 16 << 10

@@ -3,12 +3,15 @@ package gateway
 import (
 	"crypto/tls"
 	"io"
+	"net"
 	"net/http"
 	"net/textproto"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -48,6 +51,47 @@ func TestKeepHeaders(t *testing.T) {
 				t.Fatalf("%s is stored", line.Name)
 			}
 		}
+	}
+}
+
+func TestClientCannotAskProxyToRetry(t *testing.T) {
+	received := make(chan http.Header, 1)
+	up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
+		received <- r.Header
+		io.WriteString(c, created)
+		return true
+	})
+	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge"})
+	for i, tc := range []struct {
+		path, line string
+		forwarded  bool
+	}{
+		{"/charge", "x-envoy-retry-on: 5xx", false},
+		{"/charge", "X-ENVOY-RETRY-GRPC-ON: unavailable", false},
+		{"/charge", "x-envoy-retriable-status-codes: 500", false},
+		{"/charge", "x-envoy-max-retries: 3", false},
+		{"/charge", "x-envoy-max-retries: 0\r\nx-envoy-max-retries: 3", false},
+		{"/charge", "x-envoy-hedge-on-per-try-timeout: true", false},
+		{"/charge", "x-envoy-upstream-rq-per-try-timeout-ms: 5", false},
+		{"/charge", "l5d-retry-http: 5xx", false},
+		{"/charge", "x-envoy-max-retries: 0", true},
+		{"/charge", "x-envoy-hedge-on-per-try-timeout: false", true},
+		{"/charge", "x-envoy-external-address: 192.0.2.1", true},
+		{"/unprotected", "x-envoy-retry-on: 5xx", true},
+	} {
+		gw.send(post(tc.path, strconv.Itoa(i), "x", tc.line)).expect(t, 201, "")
+		name, _, _ := strings.Cut(tc.line, ":")
+		if got := (<-received).Get(name); (got != "") != tc.forwarded {
+			t.Errorf("%s with %q: the service got %q", tc.path, tc.line, got)
+		}
+	}
+}
+
+// Google Cloud's load balancer uses a connection for 600 idle seconds, and responds with 502 if it closes at that moment.
+func TestIdleConnectionOutlastsLoadBalancer(t *testing.T) {
+	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge"})
+	if got := gw.server.IdleTimeout; got != 620*time.Second {
+		t.Errorf("an idle connection is closed after %s", got)
 	}
 }
 

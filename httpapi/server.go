@@ -13,9 +13,9 @@ import (
 
 const (
 	readHeaderTimeout = 5 * time.Second
-	readTimeout       = 30 * time.Second // for the header and the body
-	idleTimeout       = 2 * time.Minute
-	writeTimeout      = 30 * time.Second // for the response, once it is known
+	readTimeout       = 30 * time.Second  // for the header and the body
+	idleTimeout       = 620 * time.Second // longer than the fixed 600 seconds of Google Cloud's load balancer
+	writeTimeout      = 30 * time.Second  // for the response, once it is known
 	maxHeaderBytes    = 32 << 10
 )
 

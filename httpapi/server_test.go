@@ -251,7 +251,7 @@ func TestSlowSecondRequest(t *testing.T) {
 		send(conn, post("/v1/keys/k/renew", `{"token":1}`))
 		receive(t, r)
 		start := time.Now()
-		if _, err := r.ReadByte(); err != io.EOF || time.Since(start) != idleTimeout {
+		if _, err := r.ReadByte(); err != io.EOF || time.Since(start) != 620*time.Second {
 			t.Errorf("an idle connection: %v after %s", err, time.Since(start))
 		}
 	})

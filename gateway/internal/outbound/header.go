@@ -48,6 +48,18 @@ func SetGatewayHeaders(s *routes.Settings, h http.Header, in *http.Request) {
 	}
 }
 
+// retryHeaders contains the prefixes of the request headers that control the retries of Envoy and Linkerd.
+var retryHeaders = []string{
+	"X-Envoy-Retry-", "X-Envoy-Retriable-", "X-Envoy-Max-Retries", "X-Envoy-Hedge-", "X-Envoy-Upstream-Rq-Per-Try-", "L5d-Retry-",
+}
+
+// asksForRetries reports whether a header can make a proxy behind the gateway send a request again. The values 0 and
+// false turn retries off, so a setup may depend on them.
+func asksForRetries(name string, values []string) bool {
+	return slices.ContainsFunc(retryHeaders, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) &&
+		slices.ContainsFunc(values, func(value string) bool { return value != "0" && value != "false" })
+}
+
 // ClientHeader returns the headers of an upstream's response that the client receives.
 func ClientHeader(h http.Header) http.Header {
 	out := upstream.EndToEnd(h)

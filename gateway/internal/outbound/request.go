@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -33,6 +34,7 @@ func Request(ctx context.Context, s *routes.Settings, in *http.Request, a Attemp
 	}).WithContext(ctx)
 	SetGatewayHeaders(s, out.Header, in)
 	delete(out.Header, "Expect")
+	maps.DeleteFunc(out.Header, asksForRetries)
 	if a.Key != "" {
 		out.Header[onced.KeyHeader] = []string{string(a.Key)} // without quotes, so that a service finds the {key} of a lookup
 	}
