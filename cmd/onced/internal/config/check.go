@@ -128,14 +128,17 @@ func (s *Serve) checkCluster(c *checker) {
 	_, port, _ := net.SplitHostPort(s.ClusterAddr)
 	c.require(port != "0", "cluster_addr: other nodes cannot find port 0; set a port")
 	seen := map[string]bool{}
+	var names []string
 	for _, p := range s.Peers {
+		names = append(names, p.ID)
 		c.valid("peers", peer.CheckNodeID(p.ID))
 		c.valid("peers", peer.CheckAddr(p.Addr))
 		c.require(!seen[p.ID] && !seen[p.Addr], "peers: %s=%s repeats a name or an address", p.ID, p.Addr)
 		seen[p.ID], seen[p.Addr] = true, true
 	}
 	own := s.Peers.Addr(s.NodeID)
-	c.require(own != "", "peers: this node, %s, is not in the list; set the same list of all nodes on every node", s.NodeID)
+	c.require(own != "", "peers: this node, %s, is not in the list; set node_id, which is the host name by default, "+
+		"to this node's name in the list (%s), or add the node to the list on every node", s.NodeID, strings.Join(names, ", "))
 	c.require(own == s.ClusterAdvertise, "cluster_advertise: it is %s, but peers has %s for this node; use the same address", s.ClusterAdvertise, own)
 }
 

@@ -223,7 +223,7 @@ func TestInvalidSettings(t *testing.T) {
 		{"high port", func(s *Serve) { s.ClusterAddr = "127.0.0.1:65536" }, "cluster_addr"},
 		{"peers and port 0", func(s *Serve) { s.Peers, s.ClusterAddr = three, "127.0.0.1:0" }, "cluster_addr"},
 		{"unspecified", func(s *Serve) { s.ClusterAddr = "0.0.0.0:8481" }, "cluster_advertise"},
-		{"not a member", func(s *Serve) { s.Peers, s.NodeID = three, "n4" }, "this node, n4, is not in the list"},
+		{"not a member", func(s *Serve) { s.Peers, s.NodeID = three, "n4" }, "this node, n4, is not in the list; set node_id, which is the host name by default, to this node's name in the list (n1, n2, n3)"},
 		{"other advertise", func(s *Serve) { s.Peers, s.ClusterAdvertise = three, "127.0.0.1:9" }, "use the same address"},
 		{"peer twice", func(s *Serve) {
 			s.Peers = Peers{{"n1", "127.0.0.1:1"}, {"n1", "127.0.0.1:2"}}
