@@ -139,6 +139,17 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+func TestNodeWithoutFilesIsTheOnlyCause(t *testing.T) {
+	f := healthy()
+	f.Nodes[1].Peers[0].Error = "socket: too many open files"
+	f.Nodes[0].Peers[0].Error, f.APIs[0].Err = "no response", errors.New("it did not respond in time")
+	var c Check
+	f.checkPorts(&c)
+	if got := fmt.Sprint(c.Findings); len(c.Findings) != 2 || strings.Count(got, "raise the limit of open files on n2") != 2 {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestNothingPassesWithoutFacts(t *testing.T) {
 	for _, c := range Examine(Facts{APIs: []API{{Err: errors.New("refused")}}}).Checks {
 		if c.Level == OK {

@@ -13,10 +13,18 @@ import (
 func (f *Facts) checkPorts(c *Check) {
 	probes, working := 0, 0
 	failures := groups{}
+	exhausted := f.outOfFiles()
+	for _, id := range exhausted {
+		c.add(Error, id+" has run out of open files, so it can neither accept nor open connections",
+			"raise the limit of open files on "+id+", with LimitNOFILE in systemd or with ulimit -n")
+	}
 	for _, n := range f.Nodes {
 		for _, p := range n.Peers {
 			probes++
 			if p.Error != "" {
+				if slices.Contains(exhausted, n.NodeID) || slices.Contains(exhausted, p.ID) {
+					continue
+				}
 				reason, _, _ := strings.Cut(p.Error, ": tls: failed to verify certificate: x509: certificate signed by unknown") // already explained
 				failures.add(p.ID+" at "+p.Address+": "+strings.TrimPrefix(reason, "dialing "+p.Address+": "), n.NodeID)
 				continue
@@ -37,7 +45,7 @@ func (f *Facts) checkPorts(c *Check) {
 			responding++
 			continue
 		}
-		level, fix := Error, apiFix(api.Err.Error())
+		level, fix := Error, apiFix(api.Err.Error(), exhausted)
 		if api.Discovered {
 			level, fix = Warning, fix+"; if this machine uses another address for it, add that to --nodes"
 		}
@@ -47,6 +55,16 @@ func (f *Facts) checkPorts(c *Check) {
 	if probes > 0 {
 		c.Summary += fmt.Sprintf(", %d of %d connections between nodes work", working, probes)
 	}
+}
+
+// outOfFiles returns the nodes that have reached their limit of open files. To others, they only seem not to respond.
+func (f *Facts) outOfFiles() (ids []string) {
+	for _, n := range f.Nodes {
+		if slices.ContainsFunc(n.Peers, func(p onced.PeerProbe) bool { return strings.Contains(p.Error, "too many open files") }) {
+			ids = append(ids, n.NodeID)
+		}
+	}
+	return ids
 }
 
 // peerFix returns the advice for an error of a cluster port. Errors of other nodes arrive as text.
@@ -76,7 +94,8 @@ func systemFix(failure string) string {
 	return ""
 }
 
-func apiFix(failure string) string {
+// apiFix returns the advice for an error of an API. A URL that does not respond may belong to any exhausted node.
+func apiFix(failure string, exhausted []string) string {
 	if fix := systemFix(failure); fix != "" {
 		return fix
 	}
@@ -85,6 +104,8 @@ func apiFix(failure string) string {
 		return "set --ca to the authority of the node's http_tls_cert, which must be valid and contain this host"
 	case strings.Contains(failure, "unauthenticated"), strings.Contains(failure, "forbidden"):
 		return "set ONCED_TOKEN to a token with the role admin that is in the tokens_file of every node"
+	case len(exhausted) > 0 && !strings.Contains(failure, "connection refused"):
+		return "raise the limit of open files on " + series(exhausted) + ", and run this command again"
 	}
 	return "check that the node is running, that the URL matches its http_addr and TLS settings, and that no firewall blocks the port"
 }
