@@ -17,3 +17,16 @@ func TestSignIn(t *testing.T) {
 	b.run(chromedp.Reload())
 	b.waitFor("document.querySelector('nav').checkVisibility()")
 }
+
+func TestLinkWhileSigningIn(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	b.run(chromedp.Navigate(c.URLs()[0]))
+	b.waitText("h1", "Sign in")
+	b.run(chromedp.Evaluate[chromedp.Void](`new Promise(resolve => {
+		addEventListener('hashchange', () => setTimeout(resolve));
+		location.hash = '#unknown';
+	})`, chromedp.EvalAwaitPromise))
+	b.waitText("h1", "Sign in")
+	b.run(chromedp.SendKeys(tokenField, c.operator+"\r"))
+	b.waitText("nav [aria-current]", "Unknown outcomes")
+}

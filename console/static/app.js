@@ -59,6 +59,7 @@ function resumeOrSignIn() {
 }
 
 function signIn() {
+  removeEventListener('hashchange', show); // start shows the page of a link that is opened meanwhile.
   leaving.abort();
   unfollow();
   navigation.hidden = search.hidden = true;
@@ -75,6 +76,7 @@ function start() {
     element('span', {title: `Roles: ${session.roles.join(', ')}`}, session.name),
     element('button', {click: () => signOut().then(signIn)}, 'Sign out')] : []);
   if (mayReadHealth()) follow(resumeOrSignIn);
+  addEventListener('hashchange', show);
   show();
 }
 
@@ -84,7 +86,6 @@ search.addEventListener('submit', event => {
   if (location.hash === address) show(); else location.hash = address;
   search.elements.key.blur();
 });
-addEventListener('hashchange', show);
 addEventListener('keydown', event => {
   if (event.key !== '/' || event.ctrlKey || event.metaKey || event.target.closest('input, textarea, dialog')) return;
   event.preventDefault();
