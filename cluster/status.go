@@ -170,13 +170,8 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 			r.err = json.Unmarshal(r.body, &s)
 		}
 		var refused *peer.StatusError
-		if errors.As(r.err, &refused) { // The node at this address is not in the cluster.
-			s.NotReady = refused.Text
-			// The first release does not know this call. A migrated node that is still starting names its server ID.
-			if id := legacy.ServerID(peer.NodeName(r.from.ID)); string(r.from.ID) == id &&
-				refused.Code == http.StatusNotFound && !strings.Contains(refused.Text, id) {
-				s.NotReady = onced.NotMigrated
-			}
+		if errors.As(r.err, &refused) {
+			s.NotReady = strangerAt(string(r.from.ID), refused)
 		}
 		if peer.IsCertificateError(r.err) {
 			s.NotReady = onced.NotTrusted
@@ -187,6 +182,18 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 		states[peer.NodeName(r.from.ID)] = s
 	}
 	return states
+}
+
+// strangerAt describes the node that has refused a call at the address of the member with this server ID. It returns ""
+// if that is the member itself, which refuses calls while it starts or stops.
+func strangerAt(id string, refused *peer.StatusError) string {
+	switch {
+	case refused.Code != http.StatusMisdirectedRequest && strings.HasPrefix(refused.Text, "node "+id+" "):
+		return ""
+	case refused.Code == http.StatusNotFound && id == legacy.ServerID(peer.NodeName(id)):
+		return onced.NotMigrated // The first release does not know the call.
+	}
+	return refused.Text
 }
 
 // localStatus is like Status, but does not call the other members.

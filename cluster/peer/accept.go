@@ -119,7 +119,7 @@ func (p *Port) refusalOf(pre preface) string {
 	own := p.mux.ClusterID()
 	switch {
 	case own == "":
-		return fmt.Sprintf("node %s does not belong to a cluster yet", self)
+		return fmt.Sprintf("node %s is still starting", self)
 	case pre.cluster != own:
 		return fmt.Sprintf("node %s belongs to cluster %s, but the caller to %s", self, own, printable(pre.cluster))
 	case pre.from == self:

@@ -56,7 +56,7 @@ func TestCallErrors(t *testing.T) {
 		code                       int
 		want                       string
 	}{
-		{"callee without a cluster", "c", "", "/echo", 503, "does not belong to a cluster yet"},
+		{"callee without a cluster", "c", "", "/echo", 503, "is still starting"},
 		{"caller without a cluster", "", "c", "/echo", 421, `but the caller to ""`},
 		{"other cluster", "d", "c", "/echo", 421, `belongs to cluster c, but the caller to "d"`},
 		{"unknown call", "c", "c", "/unknown", 404, "does not know the call"},

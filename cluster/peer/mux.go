@@ -105,7 +105,7 @@ func (m *Mux) Serve(ctx context.Context, callerCluster, path string, request []b
 	}
 	defer m.running.Done()
 	if own := m.ClusterID(); !e.any && own == "" {
-		return nil, &StatusError{http.StatusServiceUnavailable, "node " + m.serverID + " does not belong to a cluster yet"}
+		return nil, &StatusError{http.StatusServiceUnavailable, "node " + m.serverID + " is still starting"}
 	} else if !e.any && own != callerCluster {
 		text := fmt.Sprintf("node %s belongs to cluster %s, but the caller to %q", m.serverID, own, callerCluster)
 		return nil, &StatusError{http.StatusMisdirectedRequest, text}

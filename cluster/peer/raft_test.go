@@ -52,7 +52,7 @@ func TestRaftConnections(t *testing.T) {
 		want           string
 	}{
 		{"same cluster", "c", "c", "n2", "n1", ""},
-		{"callee without a cluster", "c", "", "n2", "n1", "does not belong to a cluster yet"},
+		{"callee without a cluster", "c", "", "n2", "n1", "is still starting"},
 		{"other cluster", "d", "c", "n2", "n1", "belongs to cluster c, but the caller to d"},
 		{"caller without a cluster", "", "c", "n2", "n1", "but the caller to (none)"},
 		{"unexpected node", "c", "c", "n3", "n1", "this is the address of node n2, not of node n3"},
