@@ -22,28 +22,33 @@ import (
 const apiPage = "../docs/api.md"
 
 // pageParts lists the generated parts of the page. Each has the IDs of the calls that it shows in full, the IDs of those that
-// get only a row because they serve gateways and operators, and the schemas that get a heading. Any other schema with fields
-// is shown in the one place that uses it.
+// get only a row, and the schemas that get a heading. Any other schema with fields is shown in the one place that uses it.
+// Any other call is only named.
 var pageParts = []struct{ name, calls, rows, objects string }{
-	{name: "records", objects: "Record Response Attempts Step Guard OrderGuard"},
+	{name: "records", objects: "Record Response Guard"},
 	{name: "reserve", calls: "reserve"},
 	{name: "complete", calls: "complete"},
 	{name: "release", calls: "release"},
 	{name: "renew", calls: "renew"},
 	{name: "get", calls: "get"},
-	{name: "list", calls: "list search", objects: "Page"},
-	{name: "resolve", calls: "resolve", rows: "forget allow"},
-	{name: "batch", calls: "batch"},
-	{name: "nodes", rows: "healthz readyz metrics cluster events report diagnosis profile member_add member_remove backup " +
-		"whoami token_list token_create token_revoke token_confirm problems problem openapi"},
+	{name: "list", rows: "list search history"},
+	{name: "resolve", rows: "resolve forget allow"},
+	{name: "batch", rows: "batch"},
 	{name: "errors", objects: "Problem"},
-	{name: "markers", rows: "marker_list marker_resolve"},
-	{name: "history", calls: "history", rows: "decisions", objects: "Decision"},
 	{name: "import", rows: "import export", objects: "Item"}, // People write files of items for onced import.
-	{name: "routes", rows: "route_list route_claim route_accept gap_end"},
 	{name: "lookups", calls: "questions answer", objects: "Lookup Question"},
-	{name: "erasure", rows: "erase purge"},
 }
+
+// selectedFields lists the fields that the page shows of its largest schemas. The rest serve operators, gateways, and exports.
+var selectedFields = map[string]string{
+	"Record": "key scope tenant state fingerprint attempt token created_at lease_expires_at unknown_reason may_run_until " +
+		"completed_at expires_at response steps unfinished labels declined",
+	"Item": "tenant scope key state fingerprint attempt request expires_at retention tombstone response labels once_per one_at_a_time " +
+		"declined pays value",
+}
+
+// usualRoles allow most calls. The page names them once.
+const usualRoles = "`client`, `gateway`, or `operator`"
 
 // commonErrors are the responses that most calls have. The page lists them once.
 var commonErrors = []string{"BadCall", "BadKeyCall", "Unauthenticated", "Forbidden", "RequestTooLarge", "Unavailable"}
@@ -52,15 +57,14 @@ func TestReference(t *testing.T) {
 	p := newPageWriter(t)
 	reference.Check(t, apiPage, "parameters", p.commonParameters())
 	reference.Check(t, apiPage, "types", p.types())
-	reference.Check(t, apiPage, "common errors", p.commonErrors())
-	missing := maps.Clone(p.byID)
+	others := maps.Clone(p.byID)
 	for _, part := range pageParts {
-		blocks := p.overview(strings.Fields(part.rows))
+		blocks := []string{p.overview(strings.Fields(part.rows))}
 		for id := range strings.FieldsSeq(part.calls) {
 			blocks = append(blocks, p.call(p.byID[id])...)
 		}
 		for id := range strings.FieldsSeq(part.calls + " " + part.rows) {
-			delete(missing, id)
+			delete(others, id)
 		}
 		for name := range strings.FieldsSeq(part.objects) {
 			schema := p.component("schemas")[name].(node)
@@ -68,9 +72,7 @@ func TestReference(t *testing.T) {
 		}
 		reference.Check(t, apiPage, part.name, p.join(blocks))
 	}
-	for id := range missing {
-		t.Errorf("the call %s is not on the page; add it to pageParts", id)
-	}
+	reference.Check(t, apiPage, "other calls", p.byRole(others))
 }
 
 // pageWriter renders the description as Markdown.
@@ -197,40 +199,39 @@ func (p *pageWriter) types() string {
 	return p.join([]string{reference.Table(rows)})
 }
 
-func (p *pageWriter) commonErrors() string {
-	rows := [][]string{{"Status", "`code`", "Description"}}
-	for _, name := range commonErrors {
-		response := p.component("responses")[name].(node)
-		rows = append(rows, []string{fmt.Sprint(p.codes(response)[0].Info().Status), p.codeLinks(response), prose(response["description"])})
-	}
-	return p.join([]string{reference.Table(rows)})
-}
-
-func (p *pageWriter) codeLinks(response node) string {
-	return alternatives("[`%[1]s`](errors.md#%[1]s)", p.codes(response))
-}
-
-// overview returns a table with a row for each call. The description of a call follows the table if it has several paragraphs.
-func (p *pageWriter) overview(ids []string) (blocks []string) {
+// overview returns a table with a row for each call, or "" if there are none.
+func (p *pageWriter) overview(ids []string) string {
 	if len(ids) == 0 {
-		return nil
+		return ""
 	}
 	rows := [][]string{{"Call", "Role", "Description"}}
 	for _, id := range ids {
 		o := p.byID[id]
 		operation := p.root["paths"].(node)[o.path].(node)[strings.ToLower(o.method)].(node)
-		name, rules := "`"+o.method+" "+o.path+"`", prose(operation["description"])
-		if strings.Contains(rules, "\n\n") {
-			blocks, rules = append(blocks, "### "+name, rules), ""
-		}
-		rows = append(rows, []string{name, p.roles(o), prose(operation["summary"], rules)})
+		rows = append(rows, []string{callName(o), p.roles(o), prose(operation["summary"])})
 	}
-	return slices.Insert(blocks, 0, reference.Table(rows))
+	return reference.Table(rows)
 }
+
+// byRole returns a table that names the calls, with one row for all that the same roles allow.
+func (p *pageWriter) byRole(calls map[string]described) string {
+	names := map[string][]string{}
+	for _, id := range slices.Sorted(maps.Keys(calls)) {
+		roles := p.roles(calls[id])
+		names[roles] = append(names[roles], callName(calls[id]))
+	}
+	rows := [][]string{{"Calls", "Role"}}
+	for _, roles := range slices.Sorted(maps.Keys(names)) {
+		rows = append(rows, []string{strings.Join(names[roles], ", "), roles})
+	}
+	return reference.Table(rows)
+}
+
+func callName(o described) string { return "`" + o.method + " " + o.path + "`" }
 
 func (p *pageWriter) roles(o described) string {
 	if o.open {
-		return "needs no API token"
+		return "No API token is required."
 	}
 	return alternatives("`%s`", p.routes[o.path][o.method].right.Names())
 }
@@ -239,10 +240,13 @@ func (p *pageWriter) roles(o described) string {
 func (p *pageWriter) call(o described) []string {
 	item := p.root["paths"].(node)[o.path].(node)
 	operation := item[strings.ToLower(o.method)].(node)
-	blocks := []string{"### `" + o.method + " " + o.path + "`", prose(operation["summary"]), "**Role:** " + p.roles(o) + ".", prose(operation["description"])}
+	blocks := []string{"### " + callName(o), prose(operation["summary"], operation["description"])}
+	if roles := p.roles(o); roles != usualRoles {
+		blocks = append(blocks, "**Role:** "+roles+".")
+	}
 	rows := [][]string{{"Parameter", "Type", "Description"}}
 	for _, parameter := range slices.Concat(list(item["parameters"]), list(operation["parameters"])) {
-		if nameOf(parameter.(node)) == "" {
+		if nameOf(parameter.(node)) == "" && parameter.(node)["in"] != "header" { // Only gateways send a call's own headers.
 			rows = append(rows, p.parameter(parameter.(node)))
 		}
 	}
@@ -280,7 +284,7 @@ func (p *pageWriter) examples(operation node) (blocks []string) {
 func (p *pageWriter) response(id, status string, response node) []string {
 	text := prose("**Response `"+status+"`:**", response["description"])
 	if p.codes(response) != nil {
-		return []string{text + " The code is " + p.codeLinks(response) + "."}
+		return []string{text + " The code is " + alternatives("[`%[1]s`](errors.md#%[1]s)", p.codes(response)) + "."}
 	}
 	schema := response["content"].(node)["application/json"].(node)["schema"].(node)
 	if variants := p.variants(schema); len(variants) == 1 {
@@ -335,17 +339,15 @@ func (p *pageWriter) fields(owner, prefix string, schema node) (rows [][]string)
 		return p.fields(owner, prefix, items)
 	}
 	for _, part := range list(schema["allOf"]) {
-		if link := p.link(part.(node)); link != "" {
-			rows = append(rows, []string{"`" + prefix + "…`", link, "All fields of that object."})
-		}
 		rows = append(rows, p.fields(owner, prefix, part.(node))...)
 	}
 	properties, _ := schema["properties"].(node)
-	for _, key := range inOrder(properties) {
+	keys := inOrder(properties)
+	if selected, ok := selectedFields[owner]; ok && prefix == "" {
+		keys = strings.Fields(selected)
+	}
+	for _, key := range keys {
 		field := properties[key].(node)
-		if name == "Operation" && field["description"] == nil { // A batch repeats the fields of four other calls.
-			continue
-		}
 		rows = append(rows, p.row(owner, "`"+prefix+key+"`", field, field["description"], slices.Contains(list(schema["required"]), any(key))))
 		rows = append(rows, p.fields(owner, prefix+key+".", field)...)
 	}

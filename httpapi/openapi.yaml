@@ -12,7 +12,8 @@ info:
   description: |
     A client reserves a key before it runs the operation, and stores the response afterward. A repeated
     request gets the stored response. Numbers such as §3.7 are sections of the specification (docs/spec.md) and, from
-    §5, of the API's page in the manual (docs/api.md).
+    §5, of the API's page in the manual (docs/api.md). That page also lists the roles that allow each call. An audited
+    call writes a line to the node's audit log.
 
     Every node of the cluster accepts every call. Durations look like `30s`, `24h`, or `30d`. Times are
     RFC 3339 in UTC with milliseconds. Fencing tokens are integers below 2^53. Unknown fields and query parameters are
@@ -48,7 +49,7 @@ tags:
   - name: operator
     description: Calls for operators. Changes to keys are written to the audit log.
   - name: admin
-    description: Members and API tokens, for the role `admin`, and backups, for the role `backup`. Each change is written to the audit log.
+    description: Members and API tokens, for the `admin` role, and backups, for the `backup` role. Each change is written to the audit log.
   - name: node
     description: Calls about the node and its cluster.
 
@@ -69,7 +70,7 @@ paths:
         The first reserve of a record sets its `on_lapse`, `retention`, and `tombstone`. The latest reserve sets its
         `route`, `request`, `service`, `timeout`, and `probe_after`.
       parameters:
-        - {name: Onced-Route, in: header, description: The digest of a gateway's route (§3.11). Requires the role `gateway` or `operator`., schema: {type: string}}
+        - {name: Onced-Route, in: header, description: The digest of a gateway's route (§3.11). Requires the `gateway` or `operator` role., schema: {type: string}}
       requestBody:
         required: true
         content:
@@ -220,7 +221,7 @@ paths:
       tags: [holder]
       summary: Get the questions that are due in the background.
       description: |
-        With the role `gateway` or `operator`, the call includes the records of other tenants whose `lookup` has an
+        With the `gateway` or `operator` role, the call includes the records of other tenants whose `lookup` has an
         `account`.
       requestBody:
         required: true
@@ -253,7 +254,7 @@ paths:
       summary: Settle a record whose outcome is unknown.
       description: |
         An operation that has started a step can only be settled as `completed`, and only after its unknown steps are
-        settled.
+        settled. The call is audited, and the cluster stores the change as a decision.
       requestBody:
         required: true
         content:
@@ -277,7 +278,9 @@ paths:
       operationId: allow
       tags: [operator]
       summary: Make the guards ignore a `completed` or `expired` record, so that another key for the same value can run (§3.16).
-      description: The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or was declined.
+      description: |
+        The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or
+        was declined. It is audited, and the cluster stores the change as a decision.
       requestBody:
         required: true
         content:
@@ -317,6 +320,7 @@ paths:
       operationId: forget
       tags: [operator]
       summary: Delete a key's record, so that the next request with this key runs.
+      description: The call is audited, and the cluster stores the change as a decision.
       parameters:
         - {name: force, in: query, description: Also deletes a record that is `in_progress` or `unknown`., schema: {type: boolean, default: false}, example: true}
         - {name: reason, in: query, description: 'Why, for the audit log.', schema: {type: string, maxLength: 1024}, example: requested by the customer}
@@ -423,6 +427,7 @@ paths:
       tags: [reader]
       summary: List the operations that applications have marked as in progress at the Redis port.
       description: |
+        The calls for keys do not see these markers.
         Each marker is listed as a record with the route `redis`. Its `scope` is `onced:redis:` followed by the number of
         the database. In its `key`, percent signs, quotes, and all bytes other than visible ASCII characters are
         percent-encoded.
@@ -566,6 +571,8 @@ paths:
 
         An imported record has the policy `hold`, refuses a `takeover` with `outcome_unknown`, and is not looked up in the
         background. This does not apply to an operation with steps or a name.
+
+        The call is audited with its number of items.
       requestBody:
         required: true
         content:
@@ -601,7 +608,7 @@ paths:
       summary: List the records and values of all tenants in the form that an import accepts.
       description: |
         The pages have all records and then all values, ordered by tenant, scope, and key. Each page is a linearizable read.
-        A running operation is exported as `unknown`.
+        A running operation is exported as `unknown`. The call is audited with its number of items.
       parameters:
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
@@ -639,7 +646,7 @@ paths:
       tags: [operator]
       summary: Claim up to 200 routes, by announcing the settings with which a gateway identifies their requests.
       description: |
-        A gateway repeats this call every 5 seconds. A cluster remembers up to 10,000 routes. It forgets a route 30 days
+        A gateway repeats this call every 5 seconds (§3.11). A cluster remembers up to 10,000 routes. It forgets a route 30 days
         after a gateway last claimed it, unless the route has live keys.
       requestBody:
         required: true
@@ -663,7 +670,7 @@ paths:
       operationId: route_accept
       tags: [operator]
       summary: Accept new settings of routes although they hide live keys, and open a gap.
-      description: The call is audited, unless it is a dry run.
+      description: The call follows §3.11, and is safe to repeat. It is audited, unless it is a dry run.
       requestBody:
         required: true
         content:
@@ -703,7 +710,7 @@ paths:
       operationId: gap_end
       tags: [operator]
       summary: End the gaps of some routes, or all gaps.
-      description: Send either `digests` or `all`. The call is audited.
+      description: Send either `digests` or `all`. The call follows §3.12, is safe to repeat, and is audited.
       requestBody:
         required: true
         content:
@@ -1025,7 +1032,7 @@ paths:
       operationId: metrics
       tags: [node]
       summary: Get the node's metrics for Prometheus.
-      description: With `--metrics-by-tenant`, the call requires the role `gateway`, `operator`, `admin`, or `metrics`.
+      description: With `--metrics-by-tenant`, the call requires the `gateway`, `operator`, `admin`, or `metrics` role.
       responses:
         '200':
           description: Metrics in Prometheus text format.
@@ -1258,7 +1265,7 @@ components:
         detail: {type: string, description: What happened in this case.}
         code: {$ref: '#/components/schemas/Code', description: Identifies the error for programs.}
         retry: {type: string, x-extensible-enum: [fix, same_key, stop], description: 'The retry advice: `fix` the request, send it again with the `same_key`, or `stop`.'}
-        retry_after: {type: integer, format: int64, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The header `Retry-After` has the same value.'}
+        retry_after: {type: integer, format: int64, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The `Retry-After` header has the same value.'}
         record: {$ref: '#/components/schemas/Record', description: 'The record that caused the error, without its response. A gateway never shows it to clients.'}
         cluster: {$ref: '#/components/schemas/ProblemCluster'}
     ProblemCluster:
@@ -1283,7 +1290,7 @@ components:
         takeover: {$ref: '#/components/schemas/Token', description: The token of an `unknown` record whose operation never happened. The reserve then starts the next attempt.}
         route: {type: string, description: "The kind of operation, such as `POST /accounts/{account}/charge`, for lists and metrics. At most 256 bytes."}
         request: {type: string, description: "The method and URL of the request without its query, such as `POST https://api.example.com/accounts/7/charge`. At most 1 KiB."}
-        service: {type: string, description: Identifies the service that runs the operation. Only gateways of this service look it up. At most 64 bytes. Requires the role `gateway` or `operator`.}
+        service: {type: string, description: Identifies the service that runs the operation. Only gateways of this service look it up. At most 64 bytes. Requires the `gateway` or `operator` role.}
         timeout: {description: How long the holder waits for the operation., $ref: '#/components/schemas/Duration'}
         probe_after: {description: How long the service can continue after the `timeout`. A gateway sends the `lookup_after` of its route., $ref: '#/components/schemas/Duration'}
         lookup: {$ref: '#/components/schemas/Lookup', description: Says that the caller can look the operation up (§3.13). Requires `timeout`. Excludes `steps` and the policy `retry`.}
@@ -1307,7 +1314,7 @@ components:
     NamedOperation:
       description: |
         Makes this a named operation, which any process with its name can resume (§3.20). The node then computes the
-        fingerprint. Requires `steps`, `timeout`, and the role `gateway` or `operator`.
+        fingerprint. Requires `steps`, `timeout`, and the `gateway` or `operator` role.
       type: object
       additionalProperties: false
       required: [name]
@@ -1317,7 +1324,7 @@ components:
         input: {type: string, description: 'The input as a string of JSON, in up to 64 KiB. Each question hands it back.'}
         resume: {$ref: '#/components/schemas/Token', description: 'To resume the operation, the token of the question that has offered it. A resume has only `name` and `resume`. Any other reserve requires `account` and `input`.'}
     Payment:
-      description: The order that the operation pays (§3.19). Requires `timeout`, and the role `gateway` or `operator`.
+      description: The order that the operation pays (§3.19). Requires `timeout`, and the `gateway` or `operator` role.
       type: object
       additionalProperties: false
       required: [order]
@@ -1362,7 +1369,7 @@ components:
       properties:
         label: {$ref: '#/components/schemas/LabelName', description: The label whose value the guard compares.}
         name: {type: string, description: 'Only records whose guard has the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
-        across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the role `gateway` or `operator`.'}
+        across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the `gateway` or `operator` role.'}
     ErasedLabels:
       description: Replaces `labels` after an erasure. It has the digest of each value, by the label's name.
       type: object
@@ -1530,8 +1537,8 @@ components:
         op: {type: string, enum: [reserve, complete, release, renew], description: The call.}
         key: {type: string, minLength: 1, maxLength: 255, pattern: '^[ -~]+$', description: 'The key, without percent-encoding.'}
         scope: {$ref: '#/components/schemas/Scope', description: The scope of the key.}
-        tenant: {type: string, description: 'Like the header `Onced-Tenant`, and with the same rules. The default is the tenant of the batch.'}
-        route_digest: {type: string, description: 'Like the header `Onced-Route` of a reserve. Requires the role `gateway` or `operator`.'}
+        tenant: {type: string, description: 'Like the `Onced-Tenant` header, and with the same rules. The default is the tenant of the batch.'}
+        route_digest: {type: string, description: 'Like the `Onced-Route` header of a reserve. Requires the `gateway` or `operator` role.'}
         fingerprint: {type: string}
         owner: {type: string}
         lease: {$ref: '#/components/schemas/Duration'}
@@ -1681,7 +1688,7 @@ components:
       properties:
         name: {$ref: '#/components/schemas/Name', description: The name of the operation.}
         resume_at: {type: string, format: date-time, description: When the next resume is due.}
-        stopped: {type: string, x-extensible-enum: [step, code, no_process, crashes, age, gap, erased], description: Why the operation waits for a person.}
+        stopped: {type: string, x-extensible-enum: [step, code, no_process, crashes, age, gap, erased], description: Why the operation waits for an operator.}
     RecordRepeats:
       description: In a list by label, present if an earlier record on the same page is an operation of the same kind.
       type: object
@@ -1736,7 +1743,7 @@ components:
         once_per: {$ref: '#/components/schemas/Guard', description: 'As in a reserve, but each guard needs its `name`. Guards never refuse an import.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: 'As in a reserve, but each guard needs its `name`. Guards never refuse an import.'}
         declined: {type: boolean, description: 'The operation had no effect. Guards count a completed item unless it is `declined` or `allowed`, whatever its status.'}
-        pays: {$ref: '#/components/schemas/OrderGuard', description: As in a record.}
+        pays: {$ref: '#/components/schemas/OrderGuard', description: The order that the operation pays (§3.19).}
         order_status: {$ref: '#/components/schemas/OrderStatus', description: As in a record.}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         value: {type: string, description: Makes the item a value of the Redis port.}
@@ -1906,7 +1913,7 @@ components:
       properties:
         token: {type: string, description: The secret. Only the response that creates the token contains it.}
         name: {type: string, description: 'The name of the token, as the audit log shows it.'}
-        tenant: {type: string, description: 'The tenant of the token, or `*` if the role `support` covers all tenants.'}
+        tenant: {type: string, description: 'The tenant of the token, or `*` if the `support` role covers all tenants.'}
         roles: {type: array, items: {type: string}, description: The roles of the token.}
         state: {type: string, x-extensible-enum: [active, suspended, expired, revoked], description: Only an `active` token is accepted.}
         created_at: {type: string, format: date-time, description: When the token was created.}
@@ -1972,7 +1979,7 @@ components:
       properties:
         observed: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/ObservedCount'}, description: The requests of routes that only observe.}
         unmatched: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/UnmatchedCount'}, description: 'The write requests that had a key, but matched no route.'}
-        failed_reload: {type: string, description: 'The name of a gateway whose last reload has failed, in up to 256 bytes. Requires the role `gateway` or `operator`.'}
+        failed_reload: {type: string, description: 'The name of a gateway whose last reload has failed, in up to 256 bytes. Requires the `gateway` or `operator` role.'}
         warnings: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/Warning'}, description: 'The warnings of a middleware, which repeats them while they apply. A node remembers up to 50 warnings.'}
     Warning:
       description: A mistake in a service.
@@ -2084,7 +2091,7 @@ components:
         since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest key became unknown.}
         unfinished: {type: integer, format: int64, minimum: 1, description: 'How many of the keys are unfinished operations, which can be resumed.'}
         resuming: {type: integer, format: int64, minimum: 1, description: How many of the unfinished ones are named operations that go on by themselves.}
-        stopped: {type: integer, format: int64, minimum: 1, description: How many of the unfinished ones are named operations that wait for a person.}
+        stopped: {type: integer, format: int64, minimum: 1, description: How many of the unfinished ones are named operations that wait for an operator.}
         stop_reason: {type: string, description: The most frequent reason why these named operations have stopped.}
     Encryption:
       type: object
@@ -2301,7 +2308,7 @@ components:
       properties:
         name: {type: string, description: 'The name of the token, as the audit log shows it.'}
         roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
-        tenant: {type: string, description: Required for the role `client`. It limits the role `support` to one tenant.}
+        tenant: {type: string, description: Required for the `client` role. It limits the `support` role to one tenant.}
         expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
         token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
     TokenRevokeRequest:
@@ -2310,7 +2317,7 @@ components:
       required: [names]
       properties:
         names: {type: array, items: {type: string}, description: The names of the tokens.}
-        force: {type: boolean, description: Also revokes the last token with the role `admin`.}
+        force: {type: boolean, description: Also revokes the last token with the `admin` role.}
         reason: {type: string, description: 'Why, for the audit log.'}
     TokenConfirmRequest:
       type: object

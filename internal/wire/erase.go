@@ -6,7 +6,7 @@ import (
 	"github.com/onced/onced"
 )
 
-// eraseBody is the body of an erase call (spec §5.19).
+// eraseBody is the body of an erase call (spec §3.17).
 type eraseBody struct {
 	Key        *string `json:"key,omitzero"`
 	Scope      string  `json:"scope,omitzero"`
