@@ -1,5 +1,5 @@
 # Alerts for an onced cluster. Each description says what to do, in Markdown with links into the repository.
-# scripts/reference writes docs/alerts.md from this file.
+# scripts/reference writes the alerts in docs/alerts.md from this file.
 # The scrape jobs must be named "onced" for the nodes and "onced-gateway" for the gateways.
 # If there are several clusters, give the targets of each one a different "namespace" label.
 groups:

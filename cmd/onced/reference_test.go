@@ -40,8 +40,8 @@ type manual struct {
 
 // guides contains the page that explains when and how to use a command.
 var guides = map[string]string{
-	"serve": "cluster.md", "gateway": "gateway.md", "verify": "verify.md", "secret": "rotation.md#secrets", "token": "tokens.md",
-	"status": "cluster.md", "doctor": "cluster.md", "keys": "troubleshooting.md#a-key-is-stuck", "routes": "changes.md",
+	"serve": "cluster.md", "gateway": "gateway.md", "verify": "verify.md", "token": "tokens.md",
+	"status": "cluster.md", "doctor": "cluster.md", "routes": "changes.md",
 	"gap": "changes.md#gaps", "members": "members.md", "move": "members.md#move-nodes", "upgrade": "upgrade.md", "migrate": "migrate.md",
 	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "backup.md#restore-a-backup",
 	"recover": "backup.md#recover-from-a-lost-majority", "dev": "gateway.md#try-it",
@@ -90,23 +90,19 @@ func commandLink(c *kong.Node) string {
 
 func (m manual) checkCommands(t *testing.T) {
 	var groups []string
-	rows := map[string][][]string{}
+	links, paragraphs := map[string][]string{}, map[string][]string{}
 	for _, c := range m.root.Children {
 		group := c.Group.Title
-		if rows[group] == nil {
-			groups, rows[group] = append(groups, group), [][]string{{group, "Purpose", "Guide"}}
+		if links[group] == nil {
+			groups = append(groups, group)
 		}
-		rows[group] = append(rows[group], []string{commandLink(c), m.markdown(c.Help), guideLink(c)})
+		links[group] = append(links[group], commandLink(c))
+		paragraphs[group] = append(paragraphs[group], m.command(c, nil)...)
 	}
 	var overview, sections []string
 	for _, group := range groups {
-		overview = append(overview, reference.Table(rows[group]))
-		sections = append(sections, "## "+group)
-		for _, c := range m.root.Children {
-			if c.Group.Title == group {
-				sections = append(sections, m.command(c, nil)...)
-			}
-		}
+		overview = append(overview, "- **"+group+":** "+strings.Join(links[group], ", "))
+		sections = append(append(sections, "## "+group), paragraphs[group]...)
 	}
 	const page = root + "/docs/commands.md"
 	reference.Check(t, page, "overview", strings.Join(overview, "\n"))
@@ -120,7 +116,7 @@ const maxRepeatedFlags = 4
 // command returns the paragraphs for c and its subcommands. They leave out the flags that c's parent has explained.
 func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
 	text := []string{strings.Repeat("#", 3+c.Depth()) + " " + commandName(c), m.markdown(c.Help)}
-	if link := guideLink(c); link != "" && c.Parent != m.root { // The overview has the others.
+	if link := guideLink(c); link != "" {
 		text[1] += " See " + link + "."
 	}
 	for paragraph := range strings.SplitSeq(c.Detail, "\n\n") {
@@ -157,8 +153,8 @@ func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
 		own = without(own, first.Flags)
 	}
 	table := m.flagTable(c.Positional, own)
-	if table != "" && (takes != nil || len(c.Children) > 0) {
-		takes = append(takes, "these arguments and flags")
+	if table != "" && len(c.Children) > 0 {
+		takes = append(takes, "these flags")
 	}
 	if takes != nil {
 		text = append(text, subject+" "+strings.Join(takes, ", and ")+".")
@@ -313,9 +309,9 @@ func checkAlerts(t *testing.T) {
 	var file struct {
 		Groups []struct {
 			Rules []struct {
-				Alert, Expr, For string
-				Labels           struct{ Severity string }
-				Annotations      struct{ Summary, Description string }
+				Alert       string
+				Labels      struct{ Severity string }
+				Annotations struct{ Summary, Description string }
 			}
 		}
 	}
@@ -326,13 +322,9 @@ func checkAlerts(t *testing.T) {
 	bySeverity := map[string]string{}
 	for _, group := range file.Groups {
 		for _, r := range group.Rules {
-			when := ""
-			if r.For != "" {
-				when = " (for `" + r.For + "`)"
-			}
-			bySeverity[r.Labels.Severity] += fmt.Sprintf("### %s\n\n**%s**\n\n%s\n\nCondition%s:\n\n```promql\n%s\n```\n\n", r.Alert,
+			bySeverity[r.Labels.Severity] += fmt.Sprintf("### %s\n\n**%s**\n\n%s\n\n", r.Alert,
 				reference.Help(label.ReplaceAllString(r.Annotations.Summary, "'<$1>'")),
-				strings.ReplaceAll(r.Annotations.Description, "](docs/", "]("), when, strings.TrimSpace(r.Expr))
+				strings.ReplaceAll(r.Annotations.Description, "](docs/", "]("))
 		}
 	}
 	for severity, text := range bySeverity {

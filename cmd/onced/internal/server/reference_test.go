@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/lab/reference"
 )
 
-// metricSections are the generated parts of docs/metrics.md. A metric belongs to the first one that matches its name after
+// metricSections are the tables of metrics in docs/alerts.md. A metric belongs to the first one that matches its name after
 // onced_.
 var metricSections = []struct {
 	name, pattern string
@@ -37,7 +37,7 @@ var metricSections = []struct {
 	{"backups", `backup_.*|notifications_.*`, false},
 }
 
-// TestReference checks docs/metrics.md against what a node and a standalone gateway register when all features are on.
+// TestReference checks docs/alerts.md against what a node and a standalone gateway register when all features are on.
 func TestReference(t *testing.T) {
 	const anyPort = "127.0.0.1:0"
 	process := Process{Log: slog.New(slog.DiscardHandler)}
@@ -58,7 +58,7 @@ func TestReference(t *testing.T) {
 	left := maps.Clone(ofNode)
 	maps.Copy(left, ofGateway)
 	for _, section := range metricSections {
-		rows, pattern := [][]string{{"Metric", "Type", "Labels", "Description"}}, regexp.MustCompile("^onced_(?:"+section.pattern+")$")
+		rows, pattern := [][]string{{"Metric and labels", "Description"}}, regexp.MustCompile("^onced_(?:"+section.pattern+")$")
 		for _, name := range slices.Sorted(maps.Keys(left)) {
 			if !pattern.MatchString(name) {
 				continue
@@ -69,7 +69,7 @@ func TestReference(t *testing.T) {
 			rows = append(rows, left[name])
 			delete(left, name)
 		}
-		reference.Check(t, "../../../../docs/metrics.md", section.name, reference.Table(rows))
+		reference.Check(t, "../../../../docs/alerts.md", section.name, reference.Table(rows))
 	}
 	for name := range left {
 		t.Errorf("%s matches none of metricSections", name)
@@ -109,8 +109,11 @@ func registeredMetrics(t *testing.T, c *lifeCycle) map[string][]string {
 			continue
 		}
 		help, _ := strconv.Unquote(fields[2]) // String has quoted it.
-		labels := strings.ReplaceAll(strings.Trim(fields[3]+","+fields[4], ","), ",", ", ")
-		rows[fields[1]] = []string{"`" + fields[1] + "`", metricType(fields[1]), labelName.ReplaceAllString(labels, "`$1`"), reference.Help(help)}
+		name := "`" + fields[1] + "`"
+		if labels := strings.Trim(fields[3]+","+fields[4], ","); labels != "" {
+			name += " `{" + labelName.ReplaceAllString(labels, "$1") + "}`"
+		}
+		rows[fields[1]] = []string{name, reference.Help(help)}
 	}
 	for _, family := range c.registry.MustGather() {
 		if name, got := family.GetName(), strings.ToLower(family.GetType().String()); rows[name] != nil && got != metricType(name) {
@@ -120,8 +123,8 @@ func registeredMetrics(t *testing.T, c *lifeCycle) map[string][]string {
 	return rows
 }
 
-// metricType derives a metric's type from its name, because the registry knows the type only after the first event.
-// registeredMetrics checks the rule for all metrics that exist from the start.
+// metricType derives a metric's type from its name, by the rule that the page states. registeredMetrics checks the rule only
+// for the metrics that exist from the start, because the registry knows a type only after the first event.
 func metricType(name string) string {
 	switch {
 	case strings.HasSuffix(name, "_total"):
