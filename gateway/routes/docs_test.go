@@ -11,7 +11,7 @@ import (
 // TestExamplesInDocs verifies that the gateway accepts the YAML on its pages. An example is a gateway block or a
 // list of routes.
 func TestExamplesInDocs(t *testing.T) {
-	for _, page := range []string{"authorize.md", "gateway.md", "gateway-http.md", "lookups.md", "routes.md"} {
+	for _, page := range []string{"authorize.md", "gateway.md", "lookups.md", "rollout.md", "routes.md"} {
 		raw, err := os.ReadFile("../../docs/" + page)
 		if err != nil {
 			t.Fatal(err)
