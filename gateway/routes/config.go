@@ -17,7 +17,7 @@ type Config struct {
 	Addr string `yaml:"addr"`
 	// The address of your service, with `http://`, `https://`, or `h2c://`. Required.
 	Upstream string `yaml:"upstream"`
-	// Where the gateway finds the [account](gateway.md#accounts) of a request: `header:NAME`, `jwt:CLAIM`, `cookie:NAME`,
+	// Where the gateway finds the [account](authorize.md) of a request: `header:NAME`, `jwt:CLAIM`, `cookie:NAME`,
 	// `authorization`, `authorize:header:NAME`, `authorize:body:POINTER`, or `single`. Required.
 	Tenant string `yaml:"tenant" now:"account"`
 	// The list of [routes](#options-of-a-route). The first one that matches a request applies. Default: none.
@@ -25,19 +25,19 @@ type Config struct {
 	// A name for your service, the same on all its gateways. With a name, onced [notices changed settings](changes.md)
 	// even after a restart. Default: none.
 	Service string `yaml:"service"`
-	// A URL or a file with the [public keys](gateway.md#keys-of-the-issuer) that verify JWTs for `account: jwt:CLAIM`.
+	// A URL or a file with the [public keys](authorize.md#keys-of-the-issuer) that verify JWTs for `account: jwt:CLAIM`.
 	// Default: none.
 	JWTKeys string `yaml:"jwt_keys"`
 	// A file with the shared secret that verifies JWTs with HS256, HS384, or HS512. Use it instead of `jwt_keys`.
 	// Default: none.
 	JWTSecretFile string `yaml:"jwt_secret_file"`
-	// The `iss` that a JWT must have, or a [list](gateway.md#several-issuers) of up to 16 issuers that have the same
+	// The `iss` that a JWT must have, or a [list](authorize.md#several-issuers) of up to 16 issuers that have the same
 	// accounts. Default: any.
 	JWTIssuer string `yaml:"jwt_issuer"`
 	// The `aud` that a JWT must have, or its `client_id` if it has no `aud`. Set it if the issuer also serves other
 	// services. Default: any.
 	JWTAudience string `yaml:"jwt_audience"`
-	// The endpoint of your service that [says who the caller is](authorize.md), such as `GET /whoami`. It applies to all
+	// The endpoint of your service that [says who the caller is](authorize.md#authorize-replays), such as `GET /whoami`. It applies to all
 	// protected routes. Default: none.
 	Authorize string `yaml:"authorize"`
 	// How long the gateway remembers that `authorize` has accepted a caller, up to 5 minutes. With `0s`, it calls the
@@ -49,17 +49,17 @@ type Config struct {
 	TLSCert string `yaml:"tls_cert"`
 	// A PEM file with the private key for `tls_cert`. Default: no TLS.
 	TLSKey string `yaml:"tls_key"`
-	// A PEM file with the certificate authorities for an `https://` upstream, which then also apply to `pays.lookup`.
+	// A PEM file with the CA certificates for an `https://` upstream, which then also apply to `pays.lookup`.
 	// Default: the system's.
 	UpstreamCA string `yaml:"upstream_ca"`
-	// The origins whose [pages](gateway-http.md#browsers) can read the gateway's errors and replays. Default: none.
+	// The origins whose [pages](gateway.md#browsers) can read the gateway's errors and replays. Default: none.
 	CORSOrigins []string `yaml:"cors_origins"`
 	// The credentials for [lookups](lookups.md#headers-of-a-lookup) that cannot use the client's headers, such as a
 	// `pays.lookup` with a full URL. Default: none.
 	ProbeHeaders map[string]string `yaml:"probe_headers" now:"lookup_headers"`
 	// Where the gateway stores [large responses](#large-responses). Default: none.
 	Blobs *Blobs `yaml:"blobs"`
-	// How far back the gateway looks to detect [clients that change keys](gateway-http.md#clients-that-change-keys), up to
+	// How far back the gateway looks to detect [clients that change keys](gateway.md#clients-that-change-keys), up to
 	// 1 hour. `0s` turns the detection off. Default: `1m`.
 	DetectWindow Duration `yaml:"detect_window"`
 	// The memory for the bodies of all requests in flight. One account can use half of it, or all of it with `account:
@@ -79,7 +79,8 @@ type Config struct {
 // digest of them between releases. Only in a file does lookup imply its policy, so Go code that sets Probe also sets
 // OnUnknown.
 type Route struct {
-	// The [method and path](#match-requests) of the route's requests, such as `POST /orders/{order}/pay`. Required.
+	// The [method and path](#match-requests) of the route's requests, such as `POST /orders/{order}/pay`. A path alone
+	// protects only POST and PATCH. Required.
 	Match string `yaml:"match"`
 	// Whether a request needs a key. With `optional`, requests without a key pass unprotected, unless the route has
 	// [`pays`](payments.md#clients-without-keys). With `off`, all requests do. Default: `required`.
@@ -88,7 +89,7 @@ type Route struct {
 	KeyFrom []KeySource `yaml:"key_from"`
 	// A regular expression that the whole key must match. Default: any key.
 	KeyPattern string `yaml:"key_pattern"`
-	// Another [endpoint](authorize.md) that says who the caller is, or `off` to call none for this route. Default: the
+	// Another [endpoint](authorize.md#routes-that-differ) that says who the caller is, or `off` to call none for this route. Default: the
 	// gateway's.
 	Authorize string `yaml:"authorize"`
 	// Within what a key is unique: the `account`, or also the `route`. With `route`, the same key with another method or
@@ -144,7 +145,7 @@ type Route struct {
 	ReuseConnections bool `yaml:"reuse_connections"`
 	// Other retentions for some statuses or classes, such as `{4xx: 10s}`. A code overrides its class. Default: none.
 	RetentionByStatus map[string]Duration `yaml:"retention_by_status"`
-	// With [`observe`](observe.md), every request passes, and onced only counts the duplicates. Default: `protect`.
+	// With [`observe`](rollout.md#observe-a-route), every request passes, and onced only counts the duplicates. Default: `protect`.
 	Mode string `yaml:"mode"`
 	// Declares that `lookup` finds only the operations of the request's account, which matters in a
 	// [gap](changes.md#gaps). Default: `false`.

@@ -26,7 +26,7 @@ type Pays struct {
 	// [full URL](#the-lookup-of-an-order). Required.
 	Lookup string `yaml:"lookup"`
 	// Declares that the lookup asks the payment provider, or that your service records each attempt before it charges. See
-	// [when to set it](how-it-works.md#when-to-set-proof). Default: `false`.
+	// [when to set it](payments.md#what-proof-changes). Default: `false`.
 	Proof bool `yaml:"proof"`
 	// An order is unique within this name, across all routes, services, and accounts. Default: `payment`.
 	Name string `yaml:"name"`
