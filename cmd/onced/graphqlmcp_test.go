@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -13,25 +12,22 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestGraphQLAndMCP runs the servers of docs/graphql.md and docs/mcp.md, and calls them with Apollo Client and the MCP
-// SDKs. The scenarios are in test/recipes.mjs. Only the shop, which counts the charges, is not from the pages.
+// TestGraphQLAndMCP runs the servers of examples/graphql and examples/mcp, and calls them with Apollo Client and the MCP
+// SDKs. The scenarios are in test/recipes.mjs. Only the shop, which counts the charges, is not from the examples.
 func TestGraphQLAndMCP(t *testing.T) {
 	testenv.NodeModules(t, "@apollo/client", "@apollo/server", "@modelcontextprotocol/sdk")
 	testenv.Python(t, "uvicorn")
 	t.Parallel()
-	fileBlock := regexp.MustCompile("(?s)<!-- test: file (\\S+) -->\n```\\w+\n(.*?\n)```")
-	for _, recipe := range []struct{ name, page, section, command string }{
-		{"graphql", "graphql.md", "Protect a resolver", "node server.mjs"},
-		{"mcp-node", "mcp.md", "TypeScript SDK", "node server.mjs"},
-		{"mcp-python", "mcp.md", "Python SDK", "python3 -m uvicorn server:app"},
+	for _, recipe := range []struct{ name, example, extension, command string }{
+		{"graphql", "graphql", ".mjs", "node server.mjs"},
+		{"mcp-node", "mcp", ".mjs", "node server.mjs"},
+		{"mcp-python", "mcp", ".py", "python3 -m uvicorn server:app"},
 	} {
 		t.Run(recipe.name, func(t *testing.T) {
 			t.Parallel()
-			_, section, _ := strings.Cut(readFile(t, root+"/docs/"+recipe.page), "\n## "+recipe.section+"\n")
-			section, _, _ = strings.Cut(section, "\n## ")
 			files := map[string]string{}
-			for _, block := range fileBlock.FindAllStringSubmatch(section, -1) {
-				files[block[1]] = block[2]
+			for _, name := range []string{"once" + recipe.extension, "server" + recipe.extension} {
+				files[name] = readFile(t, filepath.Join(root, "examples", recipe.example, name))
 			}
 			for _, path := range []string{"test/recipes.mjs", "test/shop.mjs", "test/shop.py", "test/agent.py", "test/decorated.py"} {
 				files[filepath.Base(path)] = readFile(t, path)

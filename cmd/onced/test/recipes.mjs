@@ -263,7 +263,7 @@ if (isGraphQL) {
     assert.equal(charges('many'), 2)
   })
 
-  /** Starts a server with the page's wrapper and a larger schema. Returns the executions and a function for calls. */
+  /** Starts a server with the example's wrapper and a larger schema. Returns the executions and a function for calls. */
   async function largerServer(t, { hasPlugin = true } = {}) {
     const { ApolloServer } = await import('@apollo/server')
     const { GraphQLScalarType } = await import('graphql')
