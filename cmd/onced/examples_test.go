@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,6 +26,7 @@ import (
 //	<!-- test: proxy -->        starts a proxy in the background that listens on 127.0.0.1:8888
 //	<!-- test: provider -->     starts a payment provider in the background that listens on 127.0.0.1:4000
 //	<!-- test: redis -->        starts Redis in the background
+//	<!-- test: section NAME --> stands alone, and runs the blocks below the page's heading "## NAME"
 //	<!-- test: new -->          the following blocks do not use anything from the blocks above
 //
 // Examples that use psql get a PostgreSQL server in DATABASE_URL.
@@ -39,7 +41,7 @@ func TestExamples(t *testing.T) {
 		}
 		t.Run(strings.TrimPrefix(path, root+"/"), func(t *testing.T) {
 			t.Parallel()
-			for part := range strings.SplitSeq(text, "\n<!-- test: new -->") {
+			for part := range strings.SplitSeq(expandSections(t, text), "\n<!-- test: new -->") {
 				name, _, _ := strings.Cut(strings.TrimLeft(part, "\n# "), "\n")
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
@@ -49,6 +51,19 @@ func TestExamples(t *testing.T) {
 			}
 		})
 	}
+}
+
+// expandSections replaces each comment that names a section with the text of that section.
+func expandSections(t *testing.T, page string) string {
+	for _, mark := range regexp.MustCompile(`<!-- test: section (.*) -->`).FindAllStringSubmatch(page, -1) {
+		_, section, ok := strings.Cut(page, "\n## "+mark[1]+"\n")
+		if !ok {
+			t.Fatalf("the page has no section %q", mark[1])
+		}
+		section, _, _ = strings.Cut(section, "\n## ")
+		page = strings.Replace(page, mark[0], section, 1)
+	}
+	return page
 }
 
 // requireFramework skips the test if the framework that the examples use is not installed.
@@ -81,8 +96,10 @@ func runExamples(t *testing.T, page string) {
 		database = "postgres://shop@" + postgres.Start(t, nil) + "/postgres"
 	}
 	_, redisPort, _ := strings.Cut(redis, ":")
+	_, port, _ := strings.Cut(service, ":")
 	ports := strings.NewReplacer("127.0.0.1:8480", api, "127.0.0.1:8080", gateway, "127.0.0.1:6380", freeAddr(t), "127.0.0.1:4000", provider,
-		"127.0.0.1:3000", service, "127.0.0.1:8000", service, "127.0.0.1:8888", proxy, "127.0.0.1:6379", redis, "--port 6379", "--port "+redisPort)
+		"127.0.0.1:3000", service, "127.0.0.1:8000", service, "127.0.0.1:8888", proxy, "127.0.0.1:6379", redis, "--port 6379", "--port "+redisPort,
+		"--port 3000", "--port "+port)
 	dir := t.TempDir()
 	if err := os.Symlink(binary, filepath.Join(dir, "onced")); err != nil {
 		t.Fatal(err)
@@ -107,7 +124,6 @@ func runExamples(t *testing.T, page string) {
 	command := func(script string) *exec.Cmd {
 		cmd := exec.Command("bash", "-euc", script)
 		cmd.Dir = dir
-		_, port, _ := strings.Cut(service, ":")
 		cmd.Env = append(plainEnv(), "PATH="+dir+":"+os.Getenv("PATH"), "CURL_HOME="+dir, "GOFLAGS=-mod=mod", "ONCED_HTTP_ADDR="+api, "ONCED_CLUSTER_ADDR="+cluster, "ONCED_NODES=http://"+api,
 			"PORT="+port, "UVICORN_PORT="+port, "DATABASE_URL="+database)
 		if strings.Contains(page, "<!-- test: file onced.yaml") { // the file may not have an addr
