@@ -68,8 +68,8 @@ func TestRedisResending(t *testing.T) {
 	}
 }
 
-// TestRedisAdvice runs each client with each setting during each kind of fault, and prints the counts. The table in
-// docs/redis.md has the sums over all clients.
+// TestRedisAdvice runs each client with each setting during each kind of fault, and prints the counts. The advice in
+// docs/redis.md follows from them.
 func TestRedisAdvice(t *testing.T) {
 	if !long {
 		testenv.NotInThisRun(t, "ONCED_LONG is not set")

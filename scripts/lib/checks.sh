@@ -268,7 +268,7 @@ check_redis() {
 	go vet ./... && go_test_race -timeout 10m ./...
 }
 
-# Measures each Redis client with each setting during faults. docs/redis.md has the results.
+# Measures each Redis client with each setting during faults. The advice in docs/redis.md follows from the results.
 check_resending() {
 	want_npm_packages
 	want_pip_packages
