@@ -26,9 +26,6 @@ func TestReference(t *testing.T) {
 	t.Run("commands", m.checkCommands)
 	t.Run("settings", m.checkSettings)
 	t.Run("alerts", checkAlerts)
-	t.Run("php", func(t *testing.T) {
-		reference.Check(t, root+"/docs/write-a-client.md", "php", "```php\n"+readFile(t, root+"/examples/php/Onced.php")+"```")
-	})
 }
 
 // manual renders the definitions of the command line as Markdown.

@@ -63,7 +63,8 @@ func (s Sightings) hasMajority(id wire.Identity) bool {
 // Decided reports whether a cluster has a majority, so that a caller need not wait for the other addresses.
 func (s Sightings) Decided() bool { return len(s.clusters(s.hasMajority)) > 0 }
 
-// First returns the cluster that a caller starts with, or "" if none or several qualify.
+// First returns the cluster that a caller starts with, or "" if none or several qualify. It prefers the cluster of
+// more than half of the addresses. Otherwise, it takes one that has at least as many members as the list has addresses.
 func (s Sightings) First() string {
 	ids := s.clusters(s.hasMajority)
 	if len(ids) == 0 {
