@@ -1,0 +1,71 @@
+package main
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/lab/testenv"
+)
+
+// TestHAProxyWithTLS runs deploy/haproxy.cfg on the machine 10.0.0.9, in front of the nodes and a gateway of
+// docs/production.md. The tests in e2e run the same file without TLS.
+func TestHAProxyWithTLS(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "haproxy")
+	g := newGuide(t)
+	g.tls = true
+	for i, command := range g.commands {
+		g.commands[i] = strings.Replace(command, "subjectAltName=", "subjectAltName=IP:10.0.0.9,", 1)
+	}
+	g.setUp()
+	g.waitFor("cat tls.crt tls.key >haproxy.pem")
+	g.run(1, "openssl req", "", "tls.", "other.")
+	const replay = "curl -si -d 1 -H 'X-Account: acme' -H 'Idempotency-Key: order-42' http://10.0.0.9:8080/charge | grep -i 'replayed: true'"
+
+	stop := g.startHAProxy("ca.crt", "# default-server", "default-server")
+	g.waitForChecks("api", "L7OK", 6)
+	g.waitForChecks("gateway", "L7OK", 2) // Only the first machine has a gateway.
+	g.waitForChecks("gateway", "L4CON", 4)
+	g.waitFor(replay)
+	g.waitFor("onced members list --nodes https://10.0.0.9:8480")
+	stop()
+
+	// Gateways inside the nodes are checked with TLS, but get their requests without it.
+	stop = g.startHAProxy("ca.crt", "10.0.0.2:8080", "10.0.0.1:8080", "10.0.0.3:8080", "10.0.0.1:8080")
+	g.waitForChecks("(api|gateway)", "L7OK", 12)
+	g.waitFor(replay)
+	stop()
+
+	// L6RSP is a failed TLS handshake.
+	stop = g.startHAProxy("other.crt")
+	g.waitForChecks("(api|gateway)", "L6RSP", 12)
+	stop()
+	g.startHAProxy("ca.crt", "verifyhost onced", "verifyhost other")
+	g.waitForChecks("(api|gateway)", "L6RSP", 12)
+}
+
+// startHAProxy runs deploy/haproxy.cfg with a CA file, and with statistics on port 8404. The pairs in edits change the file.
+func (g *guide) startHAProxy(ca string, edits ...string) (stop func()) {
+	config := "global\n\tmaxconn 200\n" + readFile(g.t, root+"/deploy/haproxy.cfg") + "frontend stats\n\tbind :8404\n\tstats uri /\n"
+	g.write(9, "/etc/onced/haproxy.cfg", strings.NewReplacer(append(edits, "bind :", "bind 10.0.0.9:")...).Replace(config))
+	cmd := exec.Command("haproxy", "-db", "-dW", "-f", "haproxy.cfg") // -dW refuses a file that causes warnings.
+	cmd.Dir, cmd.Env, cmd.Stderr = g.dir, []string{"ONCED_CLUSTER_ID=" + g.clusterID, "ONCED_CA=" + ca}, g.t.Output()
+	if err := cmd.Start(); err != nil {
+		g.t.Fatal(err)
+	}
+	stop = func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	}
+	g.t.Cleanup(stop)
+	return stop
+}
+
+// waitForChecks waits until a number of servers have this result of their last check. It counts the servers in the
+// backends whose names start with the regular expression prefix.
+func (g *guide) waitForChecks(prefix, result string, servers int) {
+	g.t.Helper()
+	g.waitFor(fmt.Sprintf(`curl -sS 'http://10.0.0.9:8404/;csv' | grep -cE '^%s-.*%s,' | grep -x %d`, prefix, result, servers))
+}
