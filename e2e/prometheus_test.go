@@ -126,12 +126,12 @@ type prometheus struct {
 	load func() // sends requests while the test waits for data
 }
 
-// startPrometheus starts Prometheus with the configuration in the documentation, but with shorter intervals.
+// startPrometheus starts Prometheus with the configuration in the documentation, but with shorter intervals and without TLS.
 func startPrometheus(c *cluster, gateway *nodes.Node) *prometheus {
 	_, config, _ := strings.Cut(string(contentOf(c.t, "../docs/monitoring.md")), "```yaml\n")
 	config, _, _ = strings.Cut(config, "```")
 	config = strings.NewReplacer("10.0.0.1:8480", c.Nodes[0].API, "10.0.0.2:8480", c.Nodes[1].API, "10.0.0.3:8480", c.Nodes[2].API,
-		"10.0.1.1:8482", gateway.API, "15s", "1s").Replace(config) + "global: {evaluation_interval: 1s}\n"
+		"10.0.1.1:8482", gateway.API, "15s", "1s", "scheme:", "# scheme:", "tls_config:", "# tls_config:").Replace(config) + "global: {evaluation_interval: 1s}\n"
 	for name, content := range map[string][]byte{"prometheus.yaml": []byte(config), "alerts.yaml": contentOf(c.t, alertsFile), "onced-token": []byte("any")} {
 		c.must(os.WriteFile(filepath.Join(c.dir, name), content, 0o600))
 	}

@@ -72,7 +72,7 @@ func (g *guide) inspect() {
 	g.run(1, "onced status --ready", "ready")
 	g.run(1, "curl http://NODE", `"ready"`, "NODE", "10.0.0.1")
 	g.run(1, "curl http://GATEWAY", `"ready"`, "GATEWAY", "10.0.0.1")
-	g.run(1, "curl -fsS -o cpu.pprof", "", "NODE", "10.0.0.1")
+	g.run(1, "curl -fsS -o cpu.pprof", "")
 	digest := strings.TrimSpace(g.run(1, "printf", ""))
 	g.run(1, "onced keys list --all-tenants --digest", "order-42", "DIGEST", digest)
 	g.run(1, "onced keys get --tenant acme", "completed")
