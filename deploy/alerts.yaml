@@ -141,7 +141,7 @@ groups:
           summary: "{{ $labels.instance }} is not ready."
           description: |-
             The node has no leader, is behind, cannot vote yet, or its disk is slow or nearly full.
-            `curl http://NODE:8480/readyz` shows which. A new node is not ready until it has received all keys.
+            `curl --cacert ca.crt https://NODE:8480/readyz` shows which. A new node is not ready until it has received all keys.
       - alert: OncedDiskSlow
         expr: onced_finding{kind="slow_disk"} == 1
         for: 1m

@@ -70,7 +70,7 @@ func (g *guide) setUpNodes() {
 func (g *guide) inspect() {
 	g.run(1, "onced doctor", "0 errors", "doctor", "doctor || [ $? = 3 ]") // It warns that cluster_id is not set yet.
 	g.run(1, "onced status --ready", "ready")
-	g.run(1, "curl http://NODE", `"ready"`, "NODE", "10.0.0.1")
+	g.run(1, "curl --cacert ca.crt https://NODE", `"ready"`, "NODE", "10.0.0.1")
 	g.run(1, "curl http://GATEWAY", `"ready"`, "GATEWAY", "10.0.0.1")
 	g.run(1, "curl -fsS -o cpu.pprof", "")
 	digest := strings.TrimSpace(g.run(1, "printf", ""))
