@@ -5,7 +5,7 @@ import (
 	"crypto/sha256"
 )
 
-// APITokens contains the tokens of the API that the cluster stores (docs/tokens.md). It knows only their digests, and does
+// APITokens contains the tokens of the API that the cluster stores (docs/security.md#api-tokens). It knows only their digests, and does
 // not check what a caller may do. Every error is a *[Problem], and every call is safe to repeat.
 type APITokens interface {
 	// FindAPIToken returns the token with this digest, or nil. A revoked token can still appear active for up to a second.

@@ -67,7 +67,7 @@ groups:
           summary: "{{ $labels.instance }} has formed a cluster of its own."
           description: |-
             A node was rebuilt without `peers`, so it does not know your keys. Stop the node, and
-            [replace it](docs/members.md#replace-a-node). To prevent this, set `cluster_id` on all nodes.
+            [replace it](docs/cluster.md#replace-a-node). To prevent this, set `cluster_id` on all nodes.
       - alert: OncedRouteRefused
         expr: max by (namespace, job) (onced_refused_routes{refused="requests"}) > 0
         for: 2m
@@ -122,7 +122,7 @@ groups:
           summary: "The cluster has more voters than Prometheus has targets."
           description: |-
             Prometheus has no target for one of the voting nodes. On Kubernetes, the usual cause is a pod that cannot be
-            scheduled. Find the node with `onced status`. Start it, [replace it](docs/members.md#replace-a-node), or add it
+            scheduled. Find the node with `onced status`. Start it, [replace it](docs/cluster.md#replace-a-node), or add it
             to the scrape job.
       - alert: OncedTooFewVoters
         expr: max by (namespace, job) (onced_voters > 0) < 3
@@ -132,7 +132,7 @@ groups:
           summary: "The cluster has fewer than three voters, and stops if one of them fails."
           description: |-
             Usually, a node was removed, and its replacement has not joined or caught up. Check the new node's log, or
-            [add a node](docs/members.md#add-a-node). If you run a single node on purpose, delete this rule.
+            [add a node](docs/cluster.md#add-a-node). If you run a single node on purpose, delete this rule.
       - alert: OncedNodeNotReady
         expr: onced_ready == 0
         for: 2m
@@ -149,7 +149,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow."
           description: |-
-            Check the node's disk, and what else uses it. The cluster [avoids the node](docs/failures.md#a-disk-is-slow) as
+            Check the node's disk, and what else uses it. The cluster [avoids the node](docs/troubleshooting.md#a-disk-is-slow) as
             long as the other nodes are fast.
       - alert: OncedNodeCannotCatchUp
         expr: onced_finding{kind="catch_up"} == 1
@@ -167,7 +167,7 @@ groups:
           summary: "{{ $labels.instance }} reports a member at the wrong address."
           description: |-
             A node runs at another address than the cluster has recorded for it. `onced status` names both addresses.
-            Correct the settings, or [move the node](docs/members.md#move-nodes).
+            Correct the settings, or [move the node](docs/cluster.md#move-nodes).
       - alert: OncedGatewayNodeList
         expr: onced_finding{kind="node_list"} == 1
         for: 5m
@@ -194,7 +194,7 @@ groups:
           summary: "{{ $labels.instance }} refuses tokens that nobody has confirmed after a restore."
           description: |-
             A restore or a recovery has suspended the API tokens that the cluster stores, so calls with them get `503`.
-            [Revoke or confirm](docs/tokens.md#after-a-restore) each token.
+            [Revoke or confirm](docs/security.md#after-a-restore) each token.
       - alert: OncedEncryptionKeyMissing
         expr: onced_finding{kind="missing_key"} == 1
         for: 5m
@@ -204,7 +204,7 @@ groups:
           description: |-
             **Do not stop the node**, which has the key only in memory. `onced status` names the key. Add the key to the key
             file again, and send SIGHUP. If the key is lost,
-            [give all nodes a new one](docs/encryption.md#a-missing-or-wrong-key).
+            [give all nodes a new one](docs/rotation.md#a-missing-or-wrong-key).
       - alert: OncedEncryptionKeysDiffer
         expr: onced_finding{kind="encryption"} == 1
         for: 5m
@@ -214,7 +214,7 @@ groups:
           description: |-
             Until all nodes have the same key, encryption stays off, or new data is still encrypted with an old key.
             `onced status` says which node has which key.
-            [Give all nodes the same key file](docs/encryption.md#rotate-the-key).
+            [Give all nodes the same key file](docs/rotation.md#rotate-the-key).
       - alert: OncedOldBytesRemain
         expr: onced_finding{kind="old_bytes"} == 1
         for: 5m
@@ -242,7 +242,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot fetch the keys of the identity provider."
           description: |-
-            The gateway cannot fetch the [keys in `jwt_keys`](docs/gateway.md#keys-of-the-issuer), so requests whose JWT is
+            The gateway cannot fetch the [keys in `jwt_keys`](docs/authorize.md#keys-of-the-issuer), so requests whose JWT is
             signed with a new key get `503`. The gateway's log names the cause. Correct the URL and send SIGHUP, or restore
             the gateway's access to the identity provider. Do not restart the gateway before that, because it would lose the
             keys that it knows.
@@ -253,7 +253,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot deliver notifications about unknown outcomes."
           description: |-
-            Nobody is [notified](docs/notifications.md) of unknown outcomes. `onced status` shows the error. Start the
+            Nobody is [notified](docs/monitoring.md#notifications) of unknown outcomes. `onced status` shows the error. Start the
             receiver, or correct its URL or secret. The events are kept until the receiver accepts them.
       - alert: OncedNotificationsOff
         expr: onced_notifications_enabled == 0 and on (namespace, job) onced_notifications_enabled == 1
@@ -289,7 +289,7 @@ groups:
           summary: "Operations of {{ $labels.route }} may have happened, and someone must check."
           description: |-
             Retries fail until you [settle the keys](docs/troubleshooting.md#a-key-is-stuck). With a
-            [lookup](docs/lookups.md), the gateway or the [middleware](docs/steps.md) settles them for you. During an
+            [lookup](docs/lookups.md), the gateway or the middleware settles them for you. During an
             [import](docs/import.md), expect this alert until the last step.
       - alert: OncedOrdersUnconfirmed
         expr: max by (namespace, job) (onced_unconfirmed_orders) > 0

@@ -14,7 +14,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// This file decides what the response to a gRPC call says about its operation (docs/grpc.md#outcomes).
+// This file decides what the response to a gRPC call says about its operation (docs/forms.md#grpc-outcomes).
 
 // callResults contains the codes that are the result of an operation, with the HTTP statuses that mean the same. Only a
 // service or its middleware sends them.

@@ -13,7 +13,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// This file reads the request of a protected gRPC call, and prepares it for the upstream (docs/grpc.md).
+// This file reads the request of a protected gRPC call, and prepares it for the upstream (docs/forms.md#grpc).
 
 // streamGrace is how long the end of a request can follow its message. Clients of unary calls send both together, but a
 // packet can be lost. A client that takes longer has opened a stream.

@@ -12,7 +12,7 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 )
 
-// This file contains what a responder does differently for a gRPC client (docs/grpc.md#errors).
+// This file contains what a responder does differently for a gRPC client (docs/forms.md#grpc-errors).
 
 // The metadata of the gateway's errors.
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// This file receives and replays the response to a protected gRPC call (docs/grpc.md).
+// This file receives and replays the response to a protected gRPC call (docs/forms.md#grpc).
 
 var errServerStream = onced.Problemf(onced.CodeResponseNotKept,
 	"the service responded with a stream; the call was executed, but its messages are not kept; %s", streamAdvice)

@@ -12,7 +12,7 @@ import (
 
 // The methods in this file require the Guard's lock. All nodes use the same words, so that the status shows a problem once.
 
-const howToMove = "stop it, run onced move with the settings of onced serve, and start it again (docs/members.md#move-nodes)"
+const howToMove = "stop it, run onced move with the settings of onced serve, and start it again (docs/cluster.md#move-nodes)"
 
 func nameOf(id raft.ServerID) string { return peer.NodeName(id) }
 

@@ -37,9 +37,9 @@ type manual struct {
 
 // guides contains the page that explains when and how to use a command.
 var guides = map[string]string{
-	"serve": "cluster.md", "gateway": "gateway.md", "verify": "verify.md", "token": "tokens.md",
+	"serve": "cluster.md", "gateway": "gateway.md", "verify": "rollout.md", "token": "security.md#api-tokens",
 	"status": "cluster.md", "doctor": "cluster.md", "routes": "changes.md",
-	"gap": "changes.md#gaps", "members": "members.md", "move": "members.md#move-nodes", "upgrade": "upgrade.md", "migrate": "migrate.md",
+	"gap": "changes.md#gaps", "members": "cluster.md#add-a-node", "move": "cluster.md#move-nodes", "upgrade": "upgrade.md", "migrate": "upgrade.md#from-010",
 	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "backup.md#restore-a-backup",
 	"recover": "backup.md#recover-from-a-lost-majority", "dev": "gateway.md#try-it",
 	"keys get": "troubleshooting.md#was-this-customer-charged", "keys list": "guards.md#labels",

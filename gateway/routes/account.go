@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/gateway/upstream"
 )
 
-// Account determines the tenant of a request (docs/gateway.md#accounts).
+// Account determines the tenant of a request (docs/authorize.md).
 type Account struct {
 	Header string         // the canonical name of the header that identifies the account; "" means account: single
 	cookie string         // if not "", only the cookie with this name counts

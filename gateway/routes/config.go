@@ -117,7 +117,7 @@ type Route struct {
 	// The request that [asks your service](lookups.md) whether the operation with a key has happened, such as `GET
 	// /charges/{key}`. It implies `on_unknown: lookup`, and is refused with another policy. Default: none.
 	Probe string `yaml:"probe" now:"lookup"`
-	// How long your service [can keep working](lookups.md#choose-lookup_after) on a request after the gateway has given
+	// How long your service [can keep working](lookups.md#the-time-limit) on a request after the gateway has given
 	// up. It applies to `lookup` and to `pays`. Default: the same as `timeout`.
 	ProbeAfter Duration `yaml:"probe_after" now:"lookup_after"`
 	// The statuses whose responses are [stored](gateway.md#outcomes). A code overrides its class. The classes exclude 307,

@@ -1,4 +1,4 @@
-// Package audit writes the audit log: who did what, from where, and with which outcome (docs/audit.md).
+// Package audit writes the audit log: who did what, from where, and with which outcome (docs/security.md#audit-log).
 //
 // Its lines are part of the process's log, and have the message [Message]. They are written at every log level. Refusals
 // are limited, because anyone can cause them.

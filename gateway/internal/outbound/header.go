@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// The headers that the gateway sends to the upstream (docs/gateway-http.md#requests-to-your-service).
+// The headers that the gateway sends to the upstream (docs/gateway.md#requests-to-your-service).
 const (
 	AttemptHeader = "Onced-Attempt"
 	TokenHeader   = "Onced-Token"
