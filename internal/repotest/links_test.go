@@ -17,9 +17,15 @@ var releasedLinks = map[string]string{
 		cluster.md#size-the-machines contracts.md encryption.md forms.md guards.md guards.md#what-a-guard-cannot-know
 		install.md lookups.md members.md#move-nodes migrate.md recipes.md redis.md rotation.md
 		rotation.md#if-a-step-is-wrong routes.md settings.md steps.md`,
-	"1.0.0": `finish.md gateway.md#proxies-behind-the-gateway import.md#labels-and-guards import.md#postgresql
-		middleware.md#warnings notifications.md payments.md recipes.md#django-transactions
-		troubleshooting.md#a-named-operation-has-stopped`,
+	"1.0.0": `authorize.md#what-the-endpoint-must-respond backup.md#schedule-backups changes.md#gaps
+		changes.md#if-a-change-is-refused cluster.md#how-a-node-catches-up encryption.md#a-missing-or-wrong-key
+		encryption.md#rotate-the-key erasure.md#when-the-bytes-leave-the-disk failures.md#a-disk-is-slow finish.md
+		gateway.md#keys-of-the-issuer gateway.md#proxies-behind-the-gateway how-it-works.md#when-to-set-proof import.md
+		import.md#labels-and-guards import.md#postgresql lookups.md#if-a-gateway-fails-for-good members.md#add-a-node
+		members.md#replace-a-node middleware.md#results-of-once middleware.md#warnings monitoring.md#traces
+		notifications.md payments.md recipes.md#django-transactions routes.md#fingerprints routes.md#large-responses
+		tokens.md#after-a-restore troubleshooting.md#a-key-is-stuck troubleshooting.md#a-named-operation-has-stopped
+		troubleshooting.md#a-node-does-not-start upgrade.md`,
 }
 
 func TestReleasedLinks(t *testing.T) {
