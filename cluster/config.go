@@ -56,6 +56,8 @@ type Config struct {
 	// Describe returns this node's version, API address, certificates, and traffic for the status of the cluster. It
 	// must not block. The node adds its start time and disk space. nil = nothing.
 	Describe func() onced.MemberInfo
+	// Stopping reports whether the process is about to shut the node down, so that nobody counts on it. nil = never.
+	Stopping func() bool
 	// Inspect returns this node's settings and resources for Diagnose. nil = nothing.
 	Inspect func() (map[string]string, onced.Resources)
 	// CheckResult returns an error if ResolveMarker must not replace a marker with a result, because the application

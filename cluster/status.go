@@ -110,7 +110,9 @@ func (n *Node) state() memberState {
 	s.Encryption = n.upkeep.describeKeys(s.Encryption)
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
-	if err := n.Ready(); err != nil {
+	if n.cfg.Stopping != nil && n.cfg.Stopping() {
+		s.NotReady = "it is stopping"
+	} else if err := n.Ready(); err != nil {
 		s.NotReady = err.Error()
 	} else if at := n.applier.appliedAt.Load(); at != nil && n.servingTerm.Load() != 0 && time.Since(*at) > maxCommitPause {
 		s.NotReady = fmt.Sprintf("it is the leader, but has committed nothing for %.0f seconds, so protected requests fail; "+

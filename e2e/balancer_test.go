@@ -273,6 +273,7 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 		for _, backend := range []string{"gateway-ready", "gateway-live", "api-ready", "api-live"} {
 			b.awaitServers(backend, others[0].Name, others[1].Name)
 		}
+		run(t, "upgrade", "check", others[0].Name, "--nodes", "http://"+others[0].API).want(t, 1, leader.Name+" is ")
 		c.must(chargeOnce(u, leader.Gateway, "/stopping"))
 		c.must(leader.Stop(nodes.StopTimeout)) // The second signal skips the rest of the delay.
 		wantExit(t, &leader.Process, 0, "msg=stopped")

@@ -184,6 +184,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,
+		Stopping:         s.stopping.Load,
 		Inspect:          s.inspect,
 		CheckResult:      s.settings.RedisInFlight.CheckResult,
 		Notices:          s.notices,
