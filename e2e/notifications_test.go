@@ -142,7 +142,7 @@ func TestNotifications(t *testing.T) {
 	}
 }
 
-// TestNotificationSecretRotates takes the steps of docs/monitoring.md#notifications. After each, the library of Standard Webhooks must accept
+// TestNotificationSecretRotates takes the steps of docs/monitoring.md#rotate-the-secret. After each, the library of Standard Webhooks must accept
 // an event with exactly the secrets that are valid then.
 func TestNotificationSecretRotates(t *testing.T) {
 	testenv.Processes(t)

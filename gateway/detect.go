@@ -8,7 +8,7 @@ import (
 )
 
 // detector finds clients that create a new key for each retry: they send the same payload with different
-// keys within a short time (docs/gateway.md). It only reports them, because two identical operations can be
+// keys within a short time (docs/gateway.md#clients-that-change-keys). It only reports them, because two identical operations can be
 // intentional.
 //
 // Its memory is limited. If a tenant has too many requests, the detector forgets only that tenant's

@@ -26,7 +26,7 @@ type doctorCommand struct {
 
 // Help returns the details for --help.
 func (*doctorCommand) Help() string {
-	return "The API token needs the role admin. List all nodes in --nodes, so that they are checked even if they cannot reach each other.\n\n" +
+	return "The API token needs the admin role. List all nodes in --nodes, so that they are checked even if they cannot reach each other.\n\n" +
 		"The exit code is 0 if there is nothing to change, 3 if there are only warnings, and 1 if there are errors."
 }
 

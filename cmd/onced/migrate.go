@@ -11,7 +11,7 @@ import (
 
 type migrateCommand struct {
 	DataDir    string `placeholder:"DIR" help:"Data directory of the stopped node."`
-	TokensFile string `placeholder:"FILE" help:"Tokens file of the node. Its tokens with the role operator also get the roles admin and backup."`
+	TokensFile string `placeholder:"FILE" help:"Tokens file of the node. Its tokens with the operator role also get the admin and backup roles."`
 	DryRun     bool   `help:"Show what would change, and change nothing."`
 }
 

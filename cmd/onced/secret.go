@@ -30,8 +30,8 @@ type secretCommand struct {
 func (*secretCommand) Help() string {
 	return "To rotate the cluster's secret, run it with --add-new, and then with --remove-old. After each step, copy the file to all nodes, " +
 		"and send SIGHUP. Gateways keep the secret that they have. See docs/rotation.md.\n\n" +
-		"For the secret of notifications, restart the nodes instead, and add --force to --remove-old. See docs/monitoring.md#notifications.\n\n" +
-		"The command also creates a key for encryption_key_file. Do not use --add-new on such a file; see docs/rotation.md#encryption-at-rest."
+		"For the secret of notifications, restart the nodes instead, and add --force to --remove-old. See docs/monitoring.md#rotate-the-secret.\n\n" +
+		"The command also creates a key for encryption_key_file. Do not use --add-new on such a file; see docs/rotation.md#rotate-the-key."
 }
 
 // Run creates the file, or takes one step of a rotation.

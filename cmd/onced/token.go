@@ -16,7 +16,7 @@ type tokenCommand struct {
 }
 
 type tokenNewCommand struct {
-	Tenant string `required:"" placeholder:"NAME" help:"Tenant that the token belongs to. With the role support, * stands for all tenants."`
+	Tenant string `required:"" placeholder:"NAME" help:"Tenant that the token belongs to. With the support role, * stands for all tenants."`
 	Role   string `required:"" placeholder:"ROLE,..." help:"client: use the tenant's keys. gateway: use the keys of all tenants. operator: also settle and delete them. admin: manage nodes and tokens. backup: make backups. support: only read keys. metrics: only read metrics."`
 	Name   string `placeholder:"NAME" help:"Owner of the token, for the audit log."`
 }

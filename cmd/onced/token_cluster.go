@@ -31,7 +31,7 @@ func callTokens(a *cli.App, c cli.ClusterFlags, method, path string, body, respo
 type tokenCreateCommand struct {
 	cli.ClusterFlags
 	Name    string `required:"" placeholder:"NAME" help:"Owner of the token, for the list and the audit log."`
-	Role    string `required:"" placeholder:"ROLE,..." help:"Roles of the token: client, gateway, operator, admin, backup, support, or metrics. The role client requires --tenant. With the role support, --tenant limits the token to one tenant."`
+	Role    string `required:"" placeholder:"ROLE,..." help:"Roles of the token: client, gateway, operator, admin, backup, support, or metrics. The client role requires --tenant. With the support role, --tenant limits the token to one tenant."`
 	Expires string `placeholder:"DURATION" help:"Time after which the token stops working, such as 12h or 90d (never)."`
 }
 
@@ -122,7 +122,7 @@ func printTokens(a *cli.App, c *cli.ClusterFlags, list onced.APITokenList, none 
 type tokenRevokeCommand struct {
 	cli.ClusterFlags
 	Names  []string `arg:"" name:"name" help:"Names of the tokens."`
-	Force  bool     `help:"Also revoke the last token with the role admin."`
+	Force  bool     `help:"Also revoke the last token with the admin role."`
 	Reason string   `placeholder:"TEXT" help:"Reason for the audit log."`
 }
 

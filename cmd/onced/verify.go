@@ -34,7 +34,7 @@ type verifyCommand struct {
 	Order        []string `group:"Sample request" sep:"none" placeholder:"VALUE" help:"An unpaid order for {order}, if the route has a guard. Repeat it for each operation."`
 
 	Upstream string        `group:"Connection" placeholder:"URL" help:"The service's address from this machine (upstream in the file)."`
-	CA       string        `group:"Connection" name:"ca" placeholder:"FILE" help:"Certificate authorities for an https:// gateway, in PEM (the system's)."`
+	CA       string        `group:"Connection" name:"ca" placeholder:"FILE" help:"CA certificates for an https:// gateway, in PEM (the system's)."`
 	Watch    time.Duration `group:"Connection" default:"10s" placeholder:"DURATION" help:"How long after lookup_after the command keeps looking up an operation that was not found (${default})."`
 }
 

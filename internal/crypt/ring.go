@@ -32,7 +32,7 @@ func Load(path string) (Ring, error) {
 		}
 		if strings.HasPrefix(line, "onced-secrets ") {
 			return nil, fmt.Errorf("%s is a list of cluster secrets; if onced secret --add-new has changed a file of encryption keys, "+
-				"the old key follows the word gateway: keep only that, and rotate as in docs/rotation.md#encryption-at-rest", path)
+				"the old key follows the word gateway: keep only that, and rotate as in docs/rotation.md#rotate-the-key", path)
 		}
 		secret, problem := parseSecret(line)
 		if problem != "" {

@@ -128,7 +128,7 @@ var explanations = map[onced.Code]explanation{
 	},
 	onced.CodePending: {
 		"The request is stored, but its operation has not ended yet. It continues even if you do nothing.",
-		`Yes. Wait for the time in Retry-After, and send the request again to get the result. If the error says "retry": "stop", the operation waits for a person, and a retry does not help.`,
+		`Yes. Wait for the time in Retry-After, and send the request again to get the result. If the error says "retry": "stop", the operation waits for an operator, and a retry does not help.`,
 		"The same key. A new key can cancel the payment of this request.",
 	},
 	onced.CodePaymentCanceled: {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Roles is a set of roles. It determines what a token can do (docs/security.md#api-tokens).
+// Roles is a set of roles. It determines what a token can do (docs/security.md#roles).
 type Roles uint8
 
 // The roles. A token can have several, such as RoleOperator | RoleAdmin.

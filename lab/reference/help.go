@@ -7,10 +7,10 @@ import (
 
 // helpCode matches the parts of a help text that Markdown should show as code.
 var helpCode = regexp.MustCompile(strings.Join([]string{
-	`\B'[^']+'\B`,        // 'POST /charge'
-	`\{"\S+\}|\{\w+\}`,   // JSON, and {key}
-	`\bdocs/[\w-]+\.md`,  // a page, which becomes a link
-	`\b\w+://(?:\S*\w)?`, // http://localhost:3000, and https://
+	`\B'[^']+'\B`,                   // 'POST /charge'
+	`\{"\S+\}|\{\w+\}`,              // JSON, and {key}
+	`\bdocs/[\w-]+\.md(?:#[\w-]+)?`, // a page, which becomes a link
+	`\b\w+://(?:\S*\w)?`,            // http://localhost:3000, and https://
 	`\B--output json|\B@FILE`,
 	`\b\d+(?:ms|[smhd]|MiB)\b`,            // 30s, and 16MiB
 	`\B--\w[\w-]*(?:=(?:[\w:]*\w)?)?`,     // --scope, and --scope=onced:gateway
@@ -44,7 +44,8 @@ func Help(text string, phrases ...string) string {
 	}
 	return code.ReplaceAllStringFunc(text, func(match string) string {
 		if page, ok := strings.CutPrefix(match, "docs/"); ok {
-			return "[" + page + "](" + page + ")"
+			name, _, _ := strings.Cut(page, "#")
+			return "[" + name + "](" + page + ")"
 		}
 		return "`" + strings.Trim(match, "'") + "`"
 	})

@@ -11,6 +11,7 @@ func TestHelp(t *testing.T) {
 		"The result is found, not_found, or failed.": "The result is `found`, `not_found`, or `failed`.",
 		"one: wait 30s. all: use -.":                 "`one`: wait `30s`. `all`: use `-`.",
 		"See docs/rotation.md.":                      "See [rotation.md](rotation.md).",
+		"See docs/rotation.md#secrets.":              "See [rotation.md](rotation.md#secrets).",
 		"onced keys get shows what onced stores.":    "`onced keys get` shows what onced stores.",
 	} {
 		if got := Help(text, "onced keys get", "onced keys"); got != want {

@@ -31,7 +31,7 @@ const (
 type ClusterFlags struct {
 	Nodes     string `default:"http://127.0.0.1:8480" placeholder:"URL,..." group:"Connection" help:"API addresses of the nodes, in the order in which they are tried (${default})."`
 	ClusterID string `name:"cluster-id" placeholder:"ID" group:"Connection" help:"The cluster's ID, from onced status. With it, the command never uses another cluster, not even a restored one."`
-	CA        string `name:"ca" placeholder:"FILE" group:"Connection" help:"Certificate authorities for https:// nodes, in PEM (the system's)."`
+	CA        string `name:"ca" placeholder:"FILE" group:"Connection" help:"CA certificates for https:// nodes, in PEM (the system's)."`
 	Token     string `placeholder:"TOKEN" group:"Connection" help:"API token. Set ONCED_TOKEN instead, because other users can see a command's flags."`
 	Tenant    string `placeholder:"NAME" group:"Connection" help:"Tenant, if the API token does not determine it."`
 	Output    string `enum:"table,json" default:"table" placeholder:"FORMAT" group:"Connection" help:"Format of the output: table or json (${default})."`

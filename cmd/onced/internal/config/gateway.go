@@ -22,8 +22,8 @@ type Gateway struct {
 
 	Nodes     string `group:"Cluster" name:"nodes" yaml:"nodes" placeholder:"URL,..." default:"http://127.0.0.1:8480" help:"API addresses of all nodes. The gateway prefers the leader (${default})."`
 	ClusterID string `group:"Cluster" name:"cluster-id" yaml:"cluster_id" placeholder:"ID" help:"The cluster's ID, from onced status. With it, the gateway never uses another cluster, not even a restored one."`
-	CA        string `group:"Cluster" name:"ca" yaml:"ca" placeholder:"FILE" help:"Certificate authorities for https:// nodes, in PEM. SIGHUP reloads them (the system's)."`
-	Token     string `group:"Cluster" name:"token" yaml:"token" placeholder:"TOKEN" help:"API token with the role gateway. Prefer --token-file, because other users of this machine can see flags."`
+	CA        string `group:"Cluster" name:"ca" yaml:"ca" placeholder:"FILE" help:"CA certificates for https:// nodes, in PEM. SIGHUP reloads them (the system's)."`
+	Token     string `group:"Cluster" name:"token" yaml:"token" placeholder:"TOKEN" help:"API token with the gateway role. Prefer --token-file, because other users of this machine can see flags."`
 	TokenFile string `group:"Cluster" name:"token-file" yaml:"token_file" placeholder:"FILE" help:"File with the API token. It overrides ONCED_TOKEN, and SIGHUP reloads it."`
 
 	GatewayAddr       string        `group:"Gateway" name:"gateway-addr" yaml:"gateway_addr" placeholder:"HOST:PORT" help:"Address for the gateway (gateway.addr in the file, or 127.0.0.1:8080)."`
@@ -33,7 +33,7 @@ type Gateway struct {
 	HTTPAddr        string        `group:"Operations" name:"http-addr" yaml:"http_addr" placeholder:"HOST:PORT" default:"127.0.0.1:8482" help:"Address for /healthz, /readyz, and /metrics, which require no API token (${default})."`
 	ShutdownDelay   Delay         `group:"Operations" name:"shutdown-delay" yaml:"shutdown_delay" placeholder:"DURATION" help:"How long the process keeps serving after SIGTERM while its health checks fail. With 'auto', that is 8s if a load balancer checks the process, and otherwise 0s (auto)."`
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long a shutdown waits for requests in flight (the longest timeout of a route, at least 10s)."`
-	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the label tenant to the counters of reserves in /metrics. Avoid it with many tenants, because each one adds time series."`
+	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant label to the counters of reserves in /metrics. Avoid it with many tenants, because each one adds time series."`
 	TraceEndpoint   string        `group:"Operations" name:"trace-endpoint" yaml:"trace_endpoint" placeholder:"URL" help:"Send OpenTelemetry traces to this OTLP/HTTP receiver, such as http://127.0.0.1:4318 (off)."`
 	TraceRatio      float64       `group:"Operations" name:"trace-ratio" yaml:"trace_ratio" placeholder:"RATIO" default:"0.01" help:"Sampling ratio for requests without a traceparent header, from 0 to 1 (${default})."`
 	LogLevel        string        `group:"Operations" name:"log-level" yaml:"log_level" placeholder:"LEVEL" default:"info" help:"Lowest level that is logged: debug, info, warn, or error (${default})."`

@@ -53,7 +53,7 @@ type Serve struct {
 	ClusterSecretFile string        `group:"Cluster" name:"cluster-secret-file" yaml:"cluster_secret_file" placeholder:"FILE" help:"Secret that all nodes share, from onced secret. They derive certificates for mutual TLS from it."`
 	ClusterTLSCert    string        `group:"Cluster" name:"cluster-tls-cert" yaml:"cluster_tls_cert" placeholder:"FILE" help:"This node's certificate for mutual TLS, in PEM, instead of a secret."`
 	ClusterTLSKey     string        `group:"Cluster" name:"cluster-tls-key" yaml:"cluster_tls_key" placeholder:"FILE" help:"Private key of --cluster-tls-cert."`
-	ClusterTLSCA      string        `group:"Cluster" name:"cluster-tls-ca" yaml:"cluster_tls_ca" placeholder:"FILE" help:"Certificate authority of the nodes. It must not sign any other certificates."`
+	ClusterTLSCA      string        `group:"Cluster" name:"cluster-tls-ca" yaml:"cluster_tls_ca" placeholder:"FILE" help:"CA of the nodes. It must not sign any other certificates."`
 	ElectionTimeout   time.Duration `group:"Cluster" name:"election-timeout" yaml:"election_timeout" placeholder:"DURATION" default:"400ms" help:"Time without contact from the leader before an election. Set the same value on every node (${default})."`
 
 	GatewayAddr       string `group:"Gateway" name:"gateway-addr" yaml:"gateway_addr" placeholder:"HOST:PORT" help:"Address for the gateway, if there are routes (gateway.addr in the file, or 127.0.0.1:8080)."`
@@ -74,7 +74,7 @@ type Serve struct {
 
 	ShutdownDelay   Delay         `group:"Operations" name:"shutdown-delay" yaml:"shutdown_delay" placeholder:"DURATION" help:"How long the process keeps serving after SIGTERM while its health checks fail. With 'auto', that is 8s if a load balancer checks the process, and otherwise 0s (auto)."`
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long a shutdown waits for requests in flight (the longest timeout of a route, at least 10s)."`
-	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the label tenant to the counters of reserves in /metrics. Avoid it with many tenants, because each one adds time series."`
+	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant label to the counters of reserves in /metrics. Avoid it with many tenants, because each one adds time series."`
 	TraceEndpoint   string        `group:"Operations" name:"trace-endpoint" yaml:"trace_endpoint" placeholder:"URL" help:"Send OpenTelemetry traces to this OTLP/HTTP receiver, such as http://127.0.0.1:4318 (off)."`
 	TraceRatio      float64       `group:"Operations" name:"trace-ratio" yaml:"trace_ratio" placeholder:"RATIO" default:"0.01" help:"Sampling ratio for requests without a traceparent header, from 0 to 1 (${default})."`
 	LogLevel        string        `group:"Operations" name:"log-level" yaml:"log_level" placeholder:"LEVEL" default:"info" help:"Lowest level that is logged: debug, info, warn, or error (${default})."`

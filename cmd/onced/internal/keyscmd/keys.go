@@ -22,7 +22,7 @@ type Command struct {
 	Get     keysGet     `cmd:"" help:"Show one record with its attempts, steps, and response, or the keys of an order."`
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
-	Resume  keysResume  `cmd:"" help:"Continue named operations that wait for a person."`
+	Resume  keysResume  `cmd:"" help:"Continue named operations that wait for an operator."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
 	Erase   keysErase   `cmd:"" help:"Remove the stored content of a key, a label, or a tenant from all nodes. Retries still do not run."`
 	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either. To remove a customer's data, use erase."`

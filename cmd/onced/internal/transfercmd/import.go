@@ -98,7 +98,7 @@ type importRedisCommand struct {
 	Pattern string `default:"idem:{method}:{path}:{key}" placeholder:"PATTERN" group:"Keys" help:"Form of the Redis keys, with {key} and any of {account}, {method}, {path}, and {scope} (${default})."`
 	Match   string `placeholder:"GLOB" group:"Keys" help:"Redis keys to read (idem:*, or all with the prefix of --pattern)."`
 
-	SourceCA   string `name:"source-ca" placeholder:"FILE" group:"Redis with TLS" help:"Certificate authorities of the Redis server, in PEM (the system's)."`
+	SourceCA   string `name:"source-ca" placeholder:"FILE" group:"Redis with TLS" help:"CA certificates of the Redis server, in PEM (the system's)."`
 	SourceCert string `and:"client" placeholder:"FILE" group:"Redis with TLS" help:"Client certificate for the Redis server, in PEM."`
 	SourceKey  string `and:"client" placeholder:"FILE" group:"Redis with TLS" help:"Private key of --source-cert, in PEM."`
 
