@@ -359,7 +359,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within a day."
           description: |-
             All nodes store the same keys, so their disks can fill up at the same time. Add
-            [disk space](docs/cluster.md#size-the-machines), or shorten the `retention` of your routes.
+            [disk space](docs/cluster.md#size-the-machines). A shorter `retention` helps only later, because stored keys keep theirs.
       - alert: OncedBackupOld
         expr: min by (namespace, job) (onced_backup_age_seconds) > 2 * max by (namespace, job) (onced_backup_interval_seconds)
         for: 10m

@@ -102,7 +102,8 @@ type Route struct {
 	Lease Duration `yaml:"lease"`
 	// How long the operation can take before its outcome is unknown, up to 24 hours. Default: `30s`.
 	Timeout Duration `yaml:"timeout"`
-	// How long a response is replayed, from 1 second to 400 days. It must be longer than any client retries, because a
+	// How long a response is replayed, from 1 second to 400 days. A change affects only new keys.
+	// The retention must be longer than any client retries, because a
 	// later retry can run again. Default: `24h`.
 	Retention Duration `yaml:"retention"`
 	// How long after the retention a retry fails with `key_expired` instead of running again, up to 400 days.
