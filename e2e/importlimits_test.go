@@ -136,7 +136,10 @@ func TestImportSourceLimits(t *testing.T) {
 	cli("setrange", "idem:POST:/charge:huge", "21000000", "x")
 	cli("eval", `local value = '["' .. string.rep('x', 2^20) .. '", 201]'
 		for i = 1, ARGV[1] do redis.call('set', 'idem:POST:/charge:' .. i, value) end`, "0", fmt.Sprint(rounds(3, 600)))
-	dryRun(nil, "redis", source).want(t, 1, `huge": the value has 21000001 bytes`, fmt.Sprint(rounds(3, 600), " with a result"))
+	out := dryRun(nil, "redis", source).want(t, 1, `huge": the value has 21000001 bytes`, fmt.Sprint(rounds(3, 600), " with a result"))
+	if strings.Contains(out.text, "100%, 1 read") || strings.Contains(out.text, "100%, 2 read") {
+		t.Errorf("the progress is complete too early:\n%s", out.text)
+	}
 
 	url, _ := startPostgres(t, nil)
 	dryRun(nil, "postgres", url("shop"), "--query", "SELECT 'k' AS key, repeat('x', 21000000) AS response").want(t, 1, "a row is longer than the limit")

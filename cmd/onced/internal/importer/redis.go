@@ -67,20 +67,23 @@ func (r *Redis) Close() error { return r.conn.Close() }
 // Read implements Source.
 func (r *Redis) Read(ctx context.Context, position string, handle func(Page) error) error {
 	defer context.AfterFunc(ctx, func() { r.conn.Close() })()
+	var done float64
 	for {
 		keys, cursor, err := r.scan(cmp.Or(position, "0"))
 		if err != nil {
 			return fmt.Errorf("reading from Redis: %w", err)
 		}
-		done := 1.0
+		before, scanned := done, max(len(keys), 1)
+		done = 1
 		if position = ""; cursor != 0 { // The cursor is a counter with its bits in reverse order.
 			position, done = strconv.FormatUint(cursor, 10), float64(bits.Reverse64(cursor))/math.MaxUint64
 		}
 		for more := true; more; more = len(keys) > 0 {
-			page := Page{Done: done}
+			var page Page
 			if keys, err = r.fill(&page, keys); err != nil {
 				return fmt.Errorf("reading from Redis: %w", err)
 			}
+			page.Done = done - (done-before)*float64(len(keys))/float64(scanned) // Large values take several pages.
 			if len(keys) == 0 {
 				page.Next = position
 			}
