@@ -48,7 +48,7 @@ func TestErasedResponses(t *testing.T) {
 			m.eraseAll(next)
 			for order := range int64(len(m.shops)) {
 				s, key, retry := m.payment(order)
-				got, err := retry.send(s.addr.Load().(string))
+				got, err := m.send(s, retry)
 				must(t, err)
 				m.mu.Lock()
 				if charges := m.charges[key]; got.Status != http.StatusConflict || got.code() != "response_not_kept" || len(charges) != 1 {

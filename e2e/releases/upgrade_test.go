@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -25,6 +26,7 @@ import (
 
 const (
 	ordersPerStep = 500 // between two steps of the upgrade
+	extraEvery    = 10  // orders for each one with pays, and for each named operation
 	customers     = 16  // who order at the same time
 )
 
@@ -32,6 +34,8 @@ const (
 // its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once. If the release
 // can, its nodes encrypt their data, and its gateway guards each order against a second key. Named operations
 // work only after the last node.
+//
+// For releases since 1.0.0, no request may fail even once, and the load also has orders with pays and unfinished named operations.
 func TestRollingUpgrade(t *testing.T) {
 	requireLong(t)
 	testenv.NodeModules(t, "express")
@@ -72,9 +76,14 @@ func upgrade(t *testing.T, r release) {
 	must(t, os.CopyFS(filepath.Join(source, "e2e/service"), os.DirFS("../frameworks/services/go")))
 	m.addService("Go", source, goBuild(t, source, "./e2e/service"))
 	m.addScriptServices(source)
+	if r.since(level10) {
+		m.extras = []extraLoad{newPaysLoad(m, gateway), newStepsLoad(m, source)}
+	}
+	m.phase.Store("before")
 	stop := m.open()
 	defer stop()
 	m.step("all nodes run " + string(r))
+	m.phase.Store("during")
 
 	// The leader is first, so that nodes of both releases can lead the mixed cluster.
 	var leader *nodes.Node
@@ -93,13 +102,18 @@ func upgrade(t *testing.T, r release) {
 		m.step(n.Name + " is upgraded")
 	}
 	_, addr = m.startGateway(next)
-	gateway.addr.Store(addr)
+	gateway.moveTo(addr)
 	must(t, oldGateway.Stop(nodes.StopTimeout))
+	m.phase.Store("after")
 	m.step("the gateway is upgraded")
 	wantNamedRun(t, cluster.Nodes)
 
 	stop()
+	for _, extra := range m.extras {
+		extra.finish()
+	}
 	m.replayAll()
+	m.logCounts()
 	within(func(ctx context.Context) error {
 		sums, err := cluster.WaitChecksums(ctx)
 		if len(slices.Compact(sums)) > 1 {
@@ -112,39 +126,52 @@ func upgrade(t *testing.T, r release) {
 // market is a payment provider that counts its charges, and the shops that use it.
 type market struct {
 	*testing.T
-	release  release // of the shops
-	nodes    string  // the URLs of the cluster
-	provider string  // the URL
+	release  release        // of the shops
+	nodes    string         // the URLs of the cluster
+	provider string         // the URL
+	mux      *http.ServeMux // of the provider
 	shops    []*shop
+	extras   []extraLoad
 
 	begun, served atomic.Int64 // orders
+	phase         atomic.Value // "before", "during", or "after" the upgrade
 
 	mu      sync.Mutex
 	charges map[string][]string // the IDs for each key
+	counts  map[string]int      // of events
+}
+
+// extraLoad is work that begins beside the orders, and is finished and checked after the upgrade.
+type extraLoad interface {
+	begin(n int)
+	finish()
 }
 
 // shop is a protected service.
 type shop struct {
 	name string
-	addr atomic.Value // string
+	mu   sync.RWMutex // Each request in flight holds a read lock.
+	addr string
 }
 
+// moveTo drains the shop's address, as a load balancer does, and sends further requests to a new one.
+func (s *shop) moveTo(addr string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addr = addr
+}
+
+const failedRequests = "requests that failed"
+
 func newMarket(t *testing.T, r release, nodes string) *market {
-	m := &market{T: t, release: r, nodes: nodes, charges: map[string][]string{}}
-	charge := func(key string) string {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		id := "ch_" + rand.Text()
-		m.charges[key] = append(m.charges[key], id)
-		return id
-	}
 	mux := http.NewServeMux()
+	m := &market{T: t, release: r, nodes: nodes, mux: mux, charges: map[string][]string{}, counts: map[string]int{failedRequests: 0}}
 	mux.HandleFunc("POST /charge", func(w http.ResponseWriter, r *http.Request) { // for the services of the frameworks
-		_, _ = io.WriteString(w, charge(r.URL.Query().Get("key")))
+		_, _ = io.WriteString(w, m.record(r.URL.Query().Get("key")))
 	})
 	mux.HandleFunc("POST /json", func(w http.ResponseWriter, r *http.Request) { // for the gateway
 		w.WriteHeader(http.StatusCreated)
-		fmt.Fprintf(w, `{"charge":%q}`, charge(r.Header.Get("Idempotency-Key")))
+		fmt.Fprintf(w, `{"charge":%q}`, m.record(r.Header.Get("Idempotency-Key")))
 	})
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
@@ -152,9 +179,37 @@ func newMarket(t *testing.T, r release, nodes string) *market {
 	return m
 }
 
+// record adds a charge or another effect to the provider's ledger, and returns its ID.
+func (m *market) record(key string) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	id := "ch_" + rand.Text()
+	m.charges[key] = append(m.charges[key], id)
+	return id
+}
+
+func (m *market) recorded(key string) []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.charges[key])
+}
+
+func (m *market) count(event string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.counts[event]++
+}
+
+func (m *market) logCounts() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, event := range slices.Sorted(maps.Keys(m.counts)) {
+		m.Logf("counted %s: %6d %s", m.release, m.counts[event], event)
+	}
+}
+
 func (m *market) add(name, addr string) *shop {
-	s := &shop{name: name}
-	s.addr.Store(addr)
+	s := &shop{name: name, addr: addr}
 	m.shops = append(m.shops, s)
 	return s
 }
@@ -167,7 +222,11 @@ func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
 	if m.release.since(level8) {
 		route += ", labels: {order: 'header:X-Order'}, once_per: {label: order, across_accounts: true}"
 	}
-	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', tenant: authorization, routes: [{"+route+"}]}")
+	routes := "{" + route + "}"
+	if m.release.since(level10) {
+		routes += ", " + paysRoute
+	}
+	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', tenant: authorization, routes: ["+routes+"]}")
 	p = spawn(m.T, onced, "gateway", "--config", filepath.Join(dir, "config"), "--gateway-secret-file", filepath.Join(dir, "secret"),
 		"--nodes", m.nodes, "--gateway-addr", addr, "--http-addr", health)
 	awaitReady(m.T, p, health, "/readyz")
@@ -176,11 +235,16 @@ func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
 
 // addService starts a service of e2e/frameworks with the clients in source.
 func (m *market) addService(name, source string, args ...string) {
+	_, addr := m.startService(source, args...)
+	m.add(name, addr)
+}
+
+func (m *market) startService(source string, args ...string) (*nodes.Process, string) {
 	addr := freeAddr(m.T)
 	_, port, _ := strings.Cut(addr, ":")
 	env := []string{
 		"PORT=" + port, "ONCED_NODES=" + m.nodes, "CLIENTS=" + filepath.Join(source, "clients"),
-		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30",
+		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30", "PYTHONPATH=" + filepath.Join(source, "clients/python"),
 		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
 	}
 	if !m.release.since(level8) {
@@ -188,7 +252,7 @@ func (m *market) addService(name, source string, args ...string) {
 	}
 	p := start(m.T, &nodes.Process{Args: args, Env: env})
 	awaitReady(m.T, p, addr, "/ready")
-	m.add(name, addr)
+	return p, addr
 }
 
 // addScriptServices starts a service for the Node.js client in source, and one for the Python client.
@@ -211,6 +275,11 @@ func (m *market) open() (stop func()) {
 				duplicate.Wait()
 				m.pay(order)
 				m.payWithNewKey(order)
+				if order%extraEvery == 0 {
+					for _, extra := range m.extras {
+						extra.begin(int(order / extraEvery))
+					}
+				}
 				m.served.Add(1)
 			}
 		})
@@ -225,7 +294,11 @@ func (m *market) open() (stop func()) {
 func (m *market) payment(order int64) (s *shop, key string, r request) {
 	s = m.shops[int(order)%len(m.shops)]
 	key = fmt.Sprint(s.name, "-", order)
-	return s, key, charge("").at("POST /json").with("Host: localhost", "Idempotency-Key: "+key,
+	return s, key, customerRequest("POST /json", key)
+}
+
+func customerRequest(line, key string) request {
+	return charge("").at(line).with("Host: localhost", "Idempotency-Key: "+key,
 		"Authorization: Bearer "+signed(`"sub":"ann"`), "X-Account: ann", "X-Order: "+key)
 }
 
@@ -252,18 +325,34 @@ func (m *market) payWithNewKey(order int64) {
 	}
 }
 
-// persist repeats a request until it has a final response.
+// send sends a request once.
+func (m *market) send(s *shop, r request) (response, error) {
+	m.count("requests")
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return r.send(s.addr)
+}
+
+// persist repeats a request until it has a final response. Only releases before 1.0.0 may need that after a failure.
 func (m *market) persist(s *shop, r request) (got response, err error) {
 	ctx, cancel := context.WithTimeout(m.Context(), timeout)
 	defer cancel()
 	err = nodes.Poll(ctx, func() (err error) {
-		if got, err = r.send(s.addr.Load().(string)); err != nil {
-			return err
-		}
-		if slices.Contains([]string{"request_in_progress", "unavailable", "outcome_unknown"}, got.code()) {
+		got, err = m.send(s, r)
+		switch got.code() {
+		case "request_in_progress":
+			m.count("requests that had to wait for their duplicate")
 			return errors.New(got.String())
+		case "unavailable", "outcome_unknown":
+			err = errors.New(got.String())
 		}
-		return nil
+		if err != nil {
+			m.count(failedRequests)
+			if m.release.since(level10) {
+				return nodes.Permanent(err)
+			}
+		}
+		return err
 	})
 	return got, err
 }
@@ -294,9 +383,9 @@ func (m *market) replayAll() {
 					m.Errorf("order %d is not replayed: %s", order, got)
 				}
 				m.payWithNewKey(order)
+				m.count("orders that were charged once and replayed")
 			}
 		})
 	}
 	repeating.Wait()
-	m.Logf("repeated all %d orders", m.begun.Load())
 }
