@@ -3,14 +3,15 @@
 // It copies the current commit to a temporary directory, compiles onced for each platform, and packs the binaries and
 // the clients. The directory dist/VERSION appears only after all files have been written.
 //
-// The output depends only on the commit, the version, the platforms, and the versions of Go, Maven, and the JDK. To keep
-// it that way, every timestamp is the time of the commit, and no file mode, owner, path, or host name comes from the
-// build machine.
+// Apart from the signature, the output depends only on the commit, the version, the platforms, and the versions of Go,
+// Maven, and the JDK. To keep it that way, every timestamp is the time of the commit, and no file mode, owner, path, or
+// host name comes from the build machine.
 package main
 
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -40,14 +41,24 @@ type release struct {
 	source  string    // directory with the files of the commit
 	work    string    // directory for intermediate files
 	out     string    // directory for finished files
+
+	signingKey string // path of the SSH key that signs the checksums, or ""
 }
 
 func main() {
 	log.SetFlags(0)
 	platforms := flag.String("platforms", strings.Join(allPlatforms, ","), "the platforms to build, separated by commas")
 	clientsOnly := flag.Bool("clients-only", false, "build only the packages for npm, pip, and Maven")
+	var signingKey string
+	flag.Func("signing-key", "sign SHA256SUMS with the SSH key in this `file`", func(path string) (err error) {
+		if path == "" { // An unset variable must not result in an unsigned release.
+			return errors.New("the path is empty")
+		}
+		signingKey, err = filepath.Abs(path)
+		return err
+	})
 	flag.Usage = func() {
-		log.Print("Usage: scripts/release [--platforms LIST | --clients-only] VERSION")
+		log.Print("Usage: scripts/release [--platforms LIST | --clients-only] [--signing-key FILE] VERSION")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
@@ -66,12 +77,12 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, flag.Arg(0), selected); err != nil {
+	if err := run(ctx, flag.Arg(0), selected, signingKey); err != nil {
 		log.Fatal("release: ", err)
 	}
 }
 
-func run(ctx context.Context, name string, platforms []string) error {
+func run(ctx context.Context, name string, platforms []string, signingKey string) error {
 	version, err := parseVersion(name)
 	if err != nil {
 		return err
@@ -98,11 +109,17 @@ func run(ctx context.Context, name string, platforms []string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	r := &release{version: version, work: work, source: filepath.Join(work, "source"), out: filepath.Join(work, "out")}
+	r := &release{version: version, work: work, source: filepath.Join(work, "source"), out: filepath.Join(work, "out"), signingKey: signingKey}
+	if err := r.checkSigningKey(ctx); err != nil {
+		return err
+	}
 	if err := r.checkOut(ctx); err != nil {
 		return err
 	}
 	if err := r.build(ctx, platforms); err != nil {
+		return err
+	}
+	if err := r.sign(ctx, filepath.Join(r.out, "SHA256SUMS")); err != nil {
 		return err
 	}
 	if err := os.Rename(r.out, target); err != nil {

@@ -42,11 +42,11 @@ type cluster struct {
 
 func (s *site) installCluster() *cluster {
 	if old := os.Getenv("ONCED_OLD_BINARY"); old != "" {
-		s.host.run("dpkg-deb --raw-extract *.deb ../old; install %q ../old/usr/bin/onced; dpkg-deb -Znone --build ../old *.deb", old)
+		s.host.run("cd ../1.0.0; dpkg-deb --raw-extract *.deb ../old; install %q ../old/usr/bin/onced; dpkg-deb -Znone --build ../old *.deb", old)
 	}
 	c := &cluster{s, []machine{s.boot("n1"), s.boot("n2"), s.boot("n3")}, []machine{s.boot("app1"), s.boot("app2")}}
 	for _, m := range slices.Concat(c.nodes, c.gateways) {
-		m.run("%s", s.documented("Debian and Ubuntu"))
+		m.run("%s", forOldRelease(s.documented("Debian and Ubuntu")))
 		m.expect("inactive\ninactive\ndisabled\ndisabled", "! systemctl is-active onced{,-gateway}; ! systemctl is-enabled onced{,-gateway}")
 	}
 	first := c.nodes[0]
@@ -147,7 +147,7 @@ func (c *cluster) checkCharges(load *load) {
 	if int64(ledger.Total()) != load.sent.Load() || ledger.ChargedTwice() > 0 {
 		c.t.Fatal(result)
 	}
-	c.t.Log(result)
+	c.t.Log("counted package:", result)
 }
 
 // restore restores a backup on a new machine, compares all records, and points the first gateway to that machine.
