@@ -4,6 +4,7 @@
 : "${scratch:?}"
 
 readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
+readonly govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.11.0
 readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestPowerCut.*|TestCatchUp.*|TestLastCopyIsKept)$'
 
 # The packages that CI tests with the race detector.
@@ -34,6 +35,17 @@ check_staticcheck() {
 	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck
 	export STATICCHECK_CACHE
 	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" .
+}
+
+# Fails if the binary or the Go client can call a function with a known vulnerability, or if the database is unreachable.
+# The output must stay text, because govulncheck exits with 0 after a finding in its other formats.
+check_vulnerabilities() {
+	local os
+	GOBIN=$scratch go install "$govulncheck" || return
+	for os in linux darwin; do
+		GOOS=$os "$scratch/govulncheck" ${ONCED_VULNDB:+-db "$ONCED_VULNDB"} -show version ./cmd/onced . ./client/... || return
+	done
+	sed -n 's/^DB/    &/p' "$scratch/output" | sort -u >"$scratch/summary"
 }
 
 # The flag -short leaves out the tests that start processes or take long. Those in virtual time have their own check.
@@ -176,7 +188,8 @@ check_differential() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m ./e2e/diffe
 check_upgrade() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestErasedResponses|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestErasedResponses|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases || return
+	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
 }
 
 check_packages() {
@@ -329,7 +342,8 @@ check_install() {
 	need_root 'to create a Debian system in a temporary directory'
 	need npm npm
 	need_debian debootstrap python3-venv
-	install_test TestInstall
+	install_test TestInstall || return
+	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
 }
 
 check_demo() { "$ONCED_BINARY" demo --keys 1000 --repeats 500 --concurrency 32 --kill; }

@@ -10,6 +10,7 @@ readonly check_table='format ci untimed
 staticcheck ci untimed
 bugs all untimed
 differential long untimed
+vulnerabilities long untimed
 exhaustive ci untimed
 search ci untimed
 lint ci untimed npm-lint pip-lint npm pip npm-site npm-vendure
