@@ -35,7 +35,7 @@ func (s *site) installClients() shell {
 		export GOMODCACHE=%q GOFLAGS=-modcacherw GOSUMDB=off GOWORK=off GIT_ALLOW_PROTOCOL=file
 		go mod init example.com/shop
 		%s%s
-		go build -o pay pay.go
+		go build -trimpath -o pay pay.go
 		go list -m github.com/onced/onced`,
 		s.t.TempDir(), strings.ReplaceAll(s.documented("Go from a clone"), "/path/to/onced", s.repository), s.documented("Go"))
 	return h
