@@ -25,7 +25,8 @@ spec:
       # application therefore runs until the gateway has recorded the outcomes of all requests.
       initContainers:
         # Replace this test service with your application. It listens on loopback, so that no request can
-        # bypass the gateway.
+        # bypass the gateway. It knows only the charges of its own pod, but your lookup must find those of all
+        # pods. Otherwise, a charge that a pod's failure has interrupted runs again.
         - name: application
           restartPolicy: Always
           image: onced
