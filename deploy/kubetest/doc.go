@@ -1,11 +1,17 @@
-// Package kubetest tests deploy/kubernetes and docs/kubernetes.md without a Kubernetes cluster. It is a module of its
-// own, so that onced does not depend on the API types of Kubernetes.
+// Package kubetest tests deploy/kubernetes and docs/kubernetes.md. It is a module of its own, so that onced does not
+// depend on the API types of Kubernetes.
 //
 // The tests in manifests_test.go only read the manifests. They decode each one strictly into the API types of Kubernetes
 // and the Prometheus Operator, and verify that names, selectors, and ports match.
 //
-// TestGuide runs the commands of the guide: kubectl_test.go imitates kubectl and the controllers, and pods_test.go runs
-// pods as Docker containers. Every new pod gets a new IP address, and its name resolves to the old one for up to 30
-// seconds. Clients send charges during the rolling restart and while volumes are replaced, and no request may fail. After
-// each step, retries of all charges must receive their stored responses.
+// TestGuide runs the commands of the guide on a disposable cluster with three schedulable machines and a default storage
+// class. It stops one machine, and deletes its Node object. Two variables, both absolute paths, describe the cluster:
+//
+//   - ONCED_KUBECONFIG is its kubeconfig. The test uses no other, and it refuses a cluster that already has one of the
+//     guide's namespaces.
+//   - ONCED_KUBE_MACHINES is a program that loads images, and stops and starts machines. The default is kind.sh, which
+//     describes the arguments.
+//
+// The test does not cover the Prometheus Operator, HTTPS, scheduled backups, the disruption budget, or whether the
+// network policy blocks other clients.
 package kubetest

@@ -4,176 +4,174 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
+	"os/exec"
 	"regexp"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-var clusterID = regexp.MustCompile(`cluster ([0-9a-f]{32})`)
+const (
+	guide     = "../../docs/kubernetes.md"
+	release   = "bdcaf73" // 1.0.0
+	settings  = "nodes/onced.yaml"
+	clusterID = `cluster ([0-9a-f]{32})`
 
-// TestGuide follows docs/kubernetes.md from the installation to a restore. It takes about ten minutes, most of which
-// it waits for DNS and probes.
+	getNodes    = "kubectl -n onced get pods "
+	getGateways = "kubectl -n payments get pods -l onced-gateway "
+)
+
+// TestGuide follows docs/kubernetes.md from the installation of an earlier release to a restore.
 func TestGuide(t *testing.T) {
-	if os.Getenv("ONCED_KUBERNETES_TEST") == "" {
-		t.Skip("not in this run: scripts/test kubernetes runs this test")
+	if os.Getenv("ONCED_KUBECONFIG") == "" {
+		t.Skip("not in this run: scripts/test kubernetes runs this test on the cluster of ONCED_KUBECONFIG")
 	}
-	c := newCluster(t)
+	c, err := openCluster(t)
+	must(t, err)
+	source := t.TempDir()
+	output(t, exec.Command("bash", "-o", "pipefail", "-c", `git -C ../.. archive "$0" -- . ':!e2e' | tar -x -C "$1"`, release, source))
+	old, current, relay := c.build("old", source+"/cmd/onced"), c.build("current", "../../cmd/onced"), c.build("relay", "relay")
+
+	c.use(old)
 	c.follow("Install")
-	id := clusterID.FindStringSubmatch(c.follow("Connect to the cluster"))[1]
+	id := find(t, clusterID, c.connect())
 	c.follow("Run the gateway as a sidecar")
-	c.follow("Monitoring")
-	c.scrape()
-	charges := &charges{t: t, responses: map[int64]string{}, url: c.url("payments", c.applied["gateway"].service.Spec.Ports[0].TargetPort)}
+	charges := newCharges(c, old, relay)
 	verify := func() {
-		status := c.follow("Connect to the cluster")
-		want(t, "the cluster", clusterID.FindStringSubmatch(status)[1], id)
-		want(t, "the number of voters", strings.Count(status, " yes "), 3)
+		want(t, "the cluster", find(t, clusterID, c.connect()), id)
 		charges.verify()
 	}
 
-	// onced-0 is the node that creates clusters. It must not create a second one, even without cluster_id.
-	charges.during(func() { c.follow("Replace a lost volume") })
-	verify()
-
-	c.configure("cluster_id", id)
-	charges.during(func() { c.follow("Upgrade or change a setting") })
-	verify()
-
-	t.Log("## The leader crashes and loses its volume")
-	leader := regexp.MustCompile(`leader (onced-\d)`).FindStringSubmatch(c.shell("onced status"))[1]
-	charges.during(func() {
-		c.docker("rm", "--force", c.pods[leader].containers[0])
-		delete(c.pods, leader)
-		c.run("kubectl -n onced delete pvc data-" + leader)
-		c.run("kubectl -n onced rollout status statefulset/onced")
+	c.use(current)
+	charges.undisturbed(charges.service, func() {
+		c.follow("Upgrade or change a setting")
+		c.rollOutGateways()
 	})
+	for _, get := range []string{getNodes, getGateways} {
+		want(t, "the number of upgraded pods", strings.Count(c.shell(get+"-o jsonpath={..spec.containers..image}"), current.image()), 3)
+	}
+	verify()
+	c.scrape(charges)
+
+	// onced-0 is the node that creates clusters. It must not create a second one, even without cluster_id.
+	charges.undisturbed(charges.service, func() { c.follow("Replace a lost volume") })
 	verify()
 
-	t.Log("## All nodes start with a wrong path")
-	dataDir := c.applied["nodes"].setting(t, "data_dir")
-	c.wantRefusal("/not-mounted", "read-only file system")
-	c.wantRefusal(dataDir+"-empty", "no peer belongs to cluster "+id)
-	if _, _, err := charges.send(0); err == nil || !strings.Contains(err.Error(), "503 Service Unavailable") {
-		t.Errorf("a retry without a cluster: got error %v, want 503", err)
-	}
-	want(t, "the application is ready without a cluster", c.ready("payments"), true)
-	c.configure("data_dir", dataDir)
+	c.set(settings, "cluster_id", id)
+	charges.undisturbed(charges.service, func() { c.follow("Upgrade or change a setting") })
+	c.loseMachine(charges)
+	verify()
+
+	c.misplaceData(charges, id)
 	c.follow("All volumes appear empty")
 	verify()
 
 	c.follow("Back up")
 	for _, repair := range []string{"Recover from one volume", "Restore a backup"} {
 		c.follow("Pause the nodes")
-		c.input = id + "\n" // onced recover asks for it
-		_, created, _ := strings.Cut(c.follow(repair), "Created the new")
-		id = clusterID.FindStringSubmatch(created)[1]
-		c.configure("cluster_id", id)
+		create := c.begin(repair)
+		c.await(getNodes+"-o jsonpath={..phase}", "^Running Running Running$")
+		c.input = id + "\n"
+		id = find(t, "Created the new "+clusterID, c.run(create))
+		c.set(settings, "cluster_id", id)
 		c.follow("Resume the nodes")
-		verify()
+		c.rollOutGateways()
+		want(t, "the new cluster", find(t, clusterID, c.connect()), id)
+		c.wantKeys(charges) // In the gap, a lookup would also replay a key that the cluster has lost.
+		charges.verify()
 	}
-	c.stop("payments")
+	charges.payNew(charges.service)
+	charges.verify()
 }
 
-// configure changes a setting in the user's copy of onced.yaml.
-func (c *cluster) configure(name, value string) {
-	file := filepath.Join(c.dir, "nodes/onced.yaml")
-	text := regexp.MustCompile("(?m)^"+name+":.*").ReplaceAllString(readFile(c.t, file), fmt.Sprintf("%s: %q", name, value))
-	must(c.t, os.WriteFile(file, []byte(text), 0o644))
+// connect waits until the cluster is healthy and has three voters, and returns its status.
+func (c *cluster) connect() string {
+	c.await(getNodes+"-o jsonpath={..ready}", "^true true true$")
+	return c.await(c.begin("Connect to the cluster"), `(?s)^healthy(.* yes ){3}`)
 }
 
-// wantRefusal restarts all nodes with another data directory, and waits until one of them prints the message.
-func (c *cluster) wantRefusal(dataDir, message string) {
-	c.configure("data_dir", dataDir)
-	c.run("kubectl apply -k nodes")
-	c.run("kubectl -n onced delete pod onced-0 onced-1 onced-2")
-	c.waitUntil(fmt.Sprintf("a node prints %q", message), func() bool {
-		return slices.ContainsFunc(c.applied["nodes"].podNames(), func(name string) bool {
-			return strings.Contains(c.logs(name), message)
+// rollOutGateways applies the gateway's manifests, and waits until the old pods are gone.
+func (c *cluster) rollOutGateways() {
+	c.run("kubectl apply -k gateway", "kubectl -n payments rollout status deployment/payments")
+	c.await(getGateways+"-o jsonpath={..phase}", "^Running Running Running$")
+}
+
+// loseMachine stops the machine with the leader and a gateway under load, and replaces it.
+func (c *cluster) loseMachine(charges *charges) {
+	spared := c.shell("kubectl -n payments get pod outside -o jsonpath={.spec.nodeName}")
+	const on = "--field-selector spec.nodeName="
+	survivor := c.shell(getNodes + on + spared + " -o jsonpath={.items[0].metadata.name}")
+	leader := find(c.t, `leader (onced-\d)`, c.connect())
+	for leader == survivor {
+		c.run("kubectl -n onced delete pod " + leader)
+		leader = find(c.t, `leader (onced-\d)`, c.connect())
+	}
+	machine := c.shell(getNodes + leader + " -o jsonpath={.spec.nodeName}")
+	gatewayOn := func(machine string) string {
+		return c.shell(getGateways + on + machine + " -o jsonpath={.items[0].status.podIP}")
+	}
+	alive, dead := gatewayOn(spared), gatewayOn(machine)
+
+	// Only the way to the dead gateway may fail, so the clients of a surviving gateway need no retry.
+	charges.undisturbed(alive+":8080", func() {
+		failures := charges.load(charges.service, 24, func() {
+			charges.payNew(charges.service) // Meanwhile, the other clients start their charges.
+			c.machines("stop", machine)
+			stopped := time.Now()
+			c.await(`kubectl -n payments get endpointslices -o 'jsonpath={range ..endpoints[*]}{.addresses[0]}={.conditions.ready} {end}'`,
+				regexp.QuoteMeta(dead)+"=false")
+			c.t.Logf("the Service listed the dead pod for %.0f s", time.Since(stopped).Seconds())
 		})
+		want(c.t, "the loss has interrupted requests", len(failures) > 0, true)
+		c.await(c.begin("Connect to the cluster", "onced-0", survivor), "^degraded: "+leader+" is down")
+		c.run(getNodes)
+
+		c.follow("Replace a lost machine", "MACHINE", machine)
+		wait := c.begin("Replace a lost volume", "onced-0", leader)
+		c.await(getNodes+leader+" -o jsonpath={.status.conditions..reason}", "Unschedulable")
+		c.machines("start", machine)
+		c.run(wait)
 	})
 }
 
+// misplaceData restarts all nodes with wrong data directories, and then corrects the setting in the user's file.
+func (c *cluster) misplaceData(charges *charges, id string) {
+	dataDir := render(c.t, manifests+"nodes").setting(c.t, "data_dir")
+	for _, wrong := range []struct{ dir, message string }{
+		{"/not-mounted", "read-only file system"},
+		{dataDir + "-empty", "no peer belongs to cluster " + id},
+	} {
+		c.set(settings, "data_dir", wrong.dir)
+		c.run("kubectl apply -k nodes", "kubectl -n onced delete pod onced-0 onced-1 onced-2")
+		c.await("kubectl -n onced logs -l app.kubernetes.io/name=onced --tail 100", wrong.message)
+	}
+	gateway := c.shell(getGateways+"-o jsonpath={.items[0].status.podIP}") + ":8080"
+	want(c.t, "the status of a retry without a cluster", charges.attempt(gateway, 1).status, http.StatusServiceUnavailable)
+	want(c.t, "the gateways' readiness without a cluster", c.shell(getGateways+"-o jsonpath={..containerStatuses..ready}"), "true true true")
+	c.set(settings, "data_dir", dataDir)
+}
+
+// wantKeys verifies that the cluster has a record of each charge.
+func (c *cluster) wantKeys(charges *charges) {
+	keys := c.shell("onced keys list --all-tenants --state completed --all")
+	want(c.t, "the number of keys", int64(strings.Count(keys, "order-")), charges.orders.Load())
+}
+
 // scrape reads the metrics with the ports and credentials of the monitors.
-func (c *cluster) scrape() {
-	monitors := c.applied["monitoring"]
-	endpoint := monitors.serviceMonitor.Spec.Endpoints[0]
-	url := c.url("onced-0", intstr.FromString(endpoint.Port)) + "/metrics"
-	if _, _, err := send(http.MethodGet, url, nil, ""); err == nil {
-		c.t.Error("the API does not require a token")
+func (c *cluster) scrape(charges *charges) {
+	c.run("kubectl create namespace monitoring")
+	want(c.t, "the command that needs the Prometheus Operator", c.begin("Monitoring"), "kubectl apply -k monitoring")
+	status := func(get, dir, port string, header http.Header) int {
+		addr := c.shell(get+"-o jsonpath={.items[0].status.podIP}") + render(c.t, manifests+dir).listenAddr(c.t, intstr.FromString(port))
+		return charges.send(http.MethodGet, addr+"/metrics", header, "").status
 	}
-	source := endpoint.Authorization.Credentials
-	token := c.secret(monitors.serviceMonitor.Namespace, source.Name)[source.Key]
-	_, _, err := send(http.MethodGet, url, http.Header{"Authorization": {"Bearer " + string(token)}}, "")
-	must(c.t, err)
-	url = c.url("payments", intstr.FromString(*monitors.podMonitor.Spec.PodMetricsEndpoints[0].Port)) + "/metrics"
-	_, _, err = send(http.MethodGet, url, nil, "")
-	must(c.t, err)
-}
-
-// charges sends payments through the gateway and remembers their responses.
-type charges struct {
-	t   *testing.T
-	url string
-
-	orders    atomic.Int64 // the number of orders that were sent
-	mu        sync.Mutex
-	responses map[int64]string // by order
-}
-
-func (c *charges) send(order int64) (string, http.Header, error) {
-	key := fmt.Sprint("order-", order)
-	header := http.Header{"Idempotency-Key": {key}, "X-Account": {"acme"}, "Content-Type": {"application/json"}}
-	return send(http.MethodPost, c.url+"/charge", header, fmt.Sprintf(`{"order":%q,"amount":1299}`, key))
-}
-
-// during sends charges while action runs. Each one must succeed without a retry.
-func (c *charges) during(action func()) {
-	var clients sync.WaitGroup
-	var done atomic.Bool
-	var slowest time.Duration
-	defer func() {
-		done.Store(true)
-		clients.Wait()
-		c.t.Logf("the slowest charge took %s", slowest.Round(time.Millisecond))
-	}()
-	for range 2 {
-		clients.Go(func() {
-			for !done.Load() {
-				order, start := c.orders.Add(1)-1, time.Now()
-				body, _, err := c.send(order)
-				if err != nil {
-					c.t.Errorf("order %d: %v", order, err)
-					return
-				}
-				c.mu.Lock()
-				c.responses[order], slowest = body, max(slowest, time.Since(start))
-				c.mu.Unlock()
-			}
-		})
-	}
-	action()
-}
-
-// verify retries every charge, and checks that the payment service has run each one once.
-func (c *charges) verify() {
-	for order, first := range c.responses {
-		body, header, err := c.send(order)
-		if err != nil || body != first || header.Get("Idempotency-Replayed") != "true" {
-			c.t.Fatalf("the retry of order %d: got %q and error %v, want a replay of %q", order, body, err, first)
-		}
-	}
-	counts, _, err := send(http.MethodGet, c.url+"/charges", nil, "")
-	must(c.t, err)
-	want(c.t, "the counts of the payment service", counts, fmt.Sprintf(`{"charges":%d,"keys":%[1]d}`+"\n", len(c.responses)))
-	if c.t.Failed() {
-		c.t.FailNow()
-	}
-	c.t.Logf("%d charges ran once and were replayed", len(c.responses))
+	monitors := render(c.t, manifests+"monitoring")
+	nodes, gateways := monitors.serviceMonitor.Spec.Endpoints[0], monitors.podMonitor.Spec.PodMetricsEndpoints[0]
+	secret := nodes.Authorization.Credentials
+	token := c.shell(fmt.Sprintf("kubectl -n onced get secret %s -o jsonpath={.data.%s} | base64 -d", secret.Name, secret.Key))
+	want(c.t, "a node's metrics", status(getNodes, "nodes", nodes.Port, http.Header{"Authorization": {"Bearer " + token}}), http.StatusOK)
+	want(c.t, "a node's metrics without a token", status(getNodes, "nodes", nodes.Port, nil), http.StatusUnauthorized)
+	want(c.t, "a gateway's metrics", status(getGateways, "gateway", *gateways.Port, nil), http.StatusOK)
 }

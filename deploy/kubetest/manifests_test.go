@@ -1,6 +1,7 @@
 package kubetest
 
 import (
+	"crypto/x509"
 	"fmt"
 	"path"
 	"path/filepath"
@@ -144,11 +145,17 @@ func TestMonitoring(t *testing.T) {
 	}
 }
 
-// podNames returns the names of a StatefulSet's pods. A Deployment has one pod in the tests.
+// TestMonitoringWithTLS verifies that the guide's server name matches the guide's certificate.
+func TestMonitoringWithTLS(t *testing.T) {
+	text := readFile(t, guide)
+	var endpoint monitoring.Endpoint
+	decodeStrictly(t, find(t, "(?s)```yaml\n(scheme:.*?)```", text), &endpoint)
+	certificate := x509.Certificate{DNSNames: []string{find(t, "certificate for\\s`(.*?)`", text)}}
+	must(t, certificate.VerifyHostname(*endpoint.TLSConfig.ServerName))
+}
+
+// podNames returns the names of a StatefulSet's pods.
 func (o objects) podNames() (names []string) {
-	if o.statefulSet == nil {
-		return []string{o.deployment.Name}
-	}
 	for i := range *o.statefulSet.Spec.Replicas {
 		names = append(names, fmt.Sprintf("%s-%d", o.statefulSet.Name, i))
 	}

@@ -1,6 +1,7 @@
 package kubetest
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -23,7 +24,6 @@ const manifests = "../kubernetes/"
 type objects struct {
 	namespace      *core.Namespace
 	configMap      *core.ConfigMap
-	secret         *core.Secret
 	service        *core.Service
 	statefulSet    *apps.StatefulSet
 	deployment     *apps.Deployment
@@ -33,12 +33,17 @@ type objects struct {
 	podMonitor     *monitoring.PodMonitor
 }
 
-// render returns the objects of the kustomization in dir.
-func render(t *testing.T, dir string) objects {
+func needKubectl(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("kubectl"); err != nil {
 		t.Skip("needs kubectl (Debian package kubernetes-client)")
 	}
+}
+
+// render returns the objects of the kustomization in dir.
+func render(t *testing.T, dir string) objects {
+	t.Helper()
+	needKubectl(t)
 	return decode(t, output(t, exec.Command("kubectl", "kustomize", dir)))
 }
 
@@ -48,7 +53,6 @@ func decode(t *testing.T, stream string) (o objects) {
 	targets := map[string]any{
 		"v1 Namespace":                            &o.namespace,
 		"v1 ConfigMap":                            &o.configMap,
-		"v1 Secret":                               &o.secret,
 		"v1 Service":                              &o.service,
 		"apps/v1 StatefulSet":                     &o.statefulSet,
 		"apps/v1 Deployment":                      &o.deployment,
@@ -102,13 +106,19 @@ func (o objects) port(t *testing.T, port intstr.IntOrString) int32 {
 
 func output(t *testing.T, cmd *exec.Cmd) string {
 	t.Helper()
+	out, err := tryOutput(cmd)
+	must(t, err)
+	return out
+}
+
+func tryOutput(cmd *exec.Cmd) (string, error) {
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	stdout, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", cmd, err, stdout, &stderr)
+		err = fmt.Errorf("%s: %w\n%s%s", cmd, err, stdout, &stderr)
 	}
-	return strings.TrimSpace(string(stdout))
+	return strings.TrimSpace(string(stdout)), err
 }
 
 func readFile(t *testing.T, path string) string {

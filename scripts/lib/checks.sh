@@ -352,15 +352,16 @@ check_demo() { "$ONCED_BINARY" demo --keys 1000 --repeats 500 --concurrency 32 -
 check_manifests() {
 	need kubectl kubernetes-client
 	enter_module deploy/kubetest
-	go_test -count=1 -timeout 30m ./...
+	go vet ./... && go_test -count=1 -skip '^TestGuide$' -timeout 30m ./...
 }
 
 check_kubernetes() {
-	need_docker_network
-	need_root 'to set the owner of volumes'
+	[[ -n ${ONCED_KUBECONFIG:-} ]] || skip_check 'ONCED_KUBECONFIG does not name a disposable cluster; see deploy/kubetest/doc.go'
+	need_docker
 	need kubectl kubernetes-client
 	enter_module deploy/kubetest
-	go vet ./... && ONCED_KUBERNETES_TEST=1 go_test -count=1 -v -timeout 30m -run TestGuide
+	go_test -count=1 -v -timeout 60m -run '^TestGuide$' || return
+	sed -nE 's/.*_test.go:[0-9]+: ([0-9]+ charges|the Service)/    \1/p' "$scratch/output" >"$scratch/summary"
 }
 
 check_compose() {
