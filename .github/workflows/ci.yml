@@ -1,4 +1,4 @@
-# Runs .ci/run for each push and pull request. nightly.yml calls it with other checks.
+# Runs .ci/run for each push and pull request. nightly.yml calls it for the long checks.
 name: CI
 
 on:
@@ -6,9 +6,9 @@ on:
   pull_request:
   workflow_call:
     inputs:
-      checks:
-        description: The argument of scripts/test
-        type: string
+      long:
+        description: Whether to run all checks except kubernetes, which needs a cluster
+        type: boolean
         required: true
 
 permissions:
@@ -32,9 +32,14 @@ jobs:
         with:
           init-shell: none
       - run: git config --system safe.directory '*' # The runner's user owns the clone, and root runs the checks.
-      - run: .ci/run "$CHECKS"
+      - shell: bash
+        run: |
+          [[ $LONG == true ]] || exec .ci/run
+          names=$(scripts/test --list)
+          mapfile -t checks < <(awk '$1 != "kubernetes" { print $1 }' <<<"$names")
+          .ci/run "${checks[@]}"
         env:
-          CHECKS: ${{ inputs.checks || '--ci' }}
+          LONG: ${{ inputs.long }}
           DOCKER_HOST: unix:///nonexistent # The runner's engine could not mount this container's files.
       - uses: actions/upload-artifact@v4
         if: always()
