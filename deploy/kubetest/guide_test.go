@@ -71,10 +71,14 @@ func TestGuide(t *testing.T) {
 	c.follow("Back up")
 	for _, repair := range []string{"Recover from one volume", "Restore a backup"} {
 		c.follow("Pause the nodes")
-		create := c.begin(repair)
-		c.await(getNodes+"-o jsonpath={..phase}", "^Running Running Running$")
 		c.input = id + "\n"
-		id = find(t, "Created the new "+clusterID, c.run(create))
+		var out string
+		for _, line := range c.commands(repair) {
+			if out = c.run(line); strings.Contains(line, " delete pod ") {
+				c.await(getNodes+"-o jsonpath={..phase}", "^Running Running Running$")
+			}
+		}
+		id = find(t, "Created the new "+clusterID, out)
 		c.set(settings, "cluster_id", id)
 		c.follow("Resume the nodes")
 		c.rollOutGateways()
