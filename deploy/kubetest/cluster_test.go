@@ -38,19 +38,24 @@ type cluster struct {
 	disconnect func() // ends the guide's port forwarding
 }
 
-// openCluster returns the cluster of ONCED_KUBECONFIG, and deletes the guide's namespaces after the test. The shell
-// inherits only PATH, so that neither kubectl nor onced can find another cluster.
+// openCluster returns the cluster of ONCED_KUBECONFIG. The shell inherits only PATH, so that neither kubectl nor onced
+// can find another cluster.
 func openCluster(t *testing.T) (*cluster, error) {
 	config := os.Getenv("ONCED_KUBECONFIG")
-	if _, err := os.Stat(config); err != nil || !filepath.IsAbs(config) {
+	file, err := os.Stat(config)
+	if err != nil || !filepath.IsAbs(config) {
 		return nil, fmt.Errorf("ONCED_KUBECONFIG must be the absolute path of a file, but is %q", config)
+	}
+	if usual, err := os.Stat(os.ExpandEnv("$HOME/.kube/config")); err == nil && os.SameFile(file, usual) {
+		return nil, fmt.Errorf("%s is your usual kubeconfig; give the disposable cluster a file of its own", config)
 	}
 	c := &cluster{t: t, dir: t.TempDir(), disconnect: func() {}}
 	c.env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + t.TempDir(), "KUBECONFIG=" + config}
 	// Without a context, kubectl would try a default address.
-	if _, err := c.try("kubectl config view --minify"); err != nil {
+	if _, err := c.try("kubectl config view --minify --flatten >kubeconfig"); err != nil {
 		return nil, fmt.Errorf("ONCED_KUBECONFIG selects no cluster: %w", err)
 	}
+	c.env = append(c.env, "KUBECONFIG="+c.dir+"/kubeconfig") // The original can select another cluster during the test.
 	var existing core.NamespaceList
 	must(t, json.Unmarshal([]byte(c.shell("kubectl get --raw /api/v1/namespaces")), &existing))
 	for _, namespace := range existing.Items {
@@ -59,14 +64,16 @@ func openCluster(t *testing.T) (*cluster, error) {
 		}
 	}
 	must(t, os.CopyFS(c.dir, os.DirFS(manifests)))
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log(c.try(`kubectl get nodes,pods,pvc -A -o wide; kubectl get events -A --field-selector type=Warning
-				for n in onced payments; do kubectl -n $n logs -l app.kubernetes.io/name --prefix --tail 30 --ignore-errors; done`))
-		}
-		c.shell("kubectl delete namespace --ignore-not-found --wait=false " + strings.Join(namespaces, " "))
-	})
 	return c, nil
+}
+
+// cleanUp deletes the guide's namespaces.
+func (c *cluster) cleanUp() {
+	if c.t.Failed() {
+		c.t.Log(c.try(`kubectl get nodes,pods,pvc -A -o wide; kubectl get events -A --field-selector type=Warning
+			for n in onced payments; do kubectl -n $n logs -l app.kubernetes.io/name --prefix --tail 30 --ignore-errors; done`))
+	}
+	c.shell("kubectl delete namespace --ignore-not-found --wait=false " + strings.Join(namespaces, " "))
 }
 
 // machines does what kubectl cannot do. See kind.sh.
@@ -110,6 +117,7 @@ func (c *cluster) use(b build) {
 // set changes a value in the user's copy of a YAML file.
 func (c *cluster) set(file, name, value string) {
 	text := readFile(c.t, filepath.Join(c.dir, file))
+	find(c.t, "(?m)^( *"+name+"):", text)
 	c.write(file, regexp.MustCompile("(?m)^( *"+name+"):.*").ReplaceAllString(text, fmt.Sprintf("$1: %q", value)))
 }
 

@@ -5,7 +5,8 @@
 // and the Prometheus Operator, and verify that names, selectors, and ports match.
 //
 // TestGuide runs the commands of the guide on a disposable cluster with three schedulable machines and a default storage
-// class. It stops one machine, and deletes its Node object. Two variables, both absolute paths, describe the cluster:
+// class. It stops one machine, and deletes its Node object, so create a new cluster after a failure.
+// Two variables, both absolute paths, describe the cluster:
 //
 //   - ONCED_KUBECONFIG is its kubeconfig. The test uses no other, and it refuses a cluster that already has one of the
 //     guide's namespaces.

@@ -30,6 +30,7 @@ func TestGuide(t *testing.T) {
 	}
 	c, err := openCluster(t)
 	must(t, err)
+	t.Cleanup(c.cleanUp)
 	source := t.TempDir()
 	output(t, exec.Command("bash", "-o", "pipefail", "-c", `git -C ../.. archive "$0" -- . ':!e2e' | tar -x -C "$1"`, release, source))
 	old, current, relay := c.build("old", source+"/cmd/onced"), c.build("current", "../../cmd/onced"), c.build("relay", "relay")
@@ -108,7 +109,10 @@ func (c *cluster) loseMachine(charges *charges) {
 	const on = "--field-selector spec.nodeName="
 	survivor := c.shell(getNodes + on + spared + " -o jsonpath={.items[0].metadata.name}")
 	leader := find(c.t, `leader (onced-\d)`, c.connect())
-	for leader == survivor {
+	for tries := 0; leader == survivor; tries++ {
+		if tries == 5 {
+			c.t.Fatalf("%s wins every election", leader)
+		}
 		c.run("kubectl -n onced delete pod " + leader)
 		leader = find(c.t, `leader (onced-\d)`, c.connect())
 	}

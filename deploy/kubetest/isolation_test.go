@@ -19,6 +19,7 @@ func TestOtherClustersAreSafe(t *testing.T) {
 		t.Errorf("the current context got %s %s", r.Method, r.URL)
 	}))
 	refusals := map[string]string{"": "absolute path", home + "/missing": "absolute path", os.DevNull: "selects no cluster"}
+	refusals[home+"/.kube/config"] = "your usual kubeconfig"
 	for _, namespace := range []string{"onced", "payments", "monitoring"} {
 		config := kubeconfig(t, t.TempDir(), func(w http.ResponseWriter, r *http.Request) {
 			want(t, "the method of a request to a cluster in use", r.Method, http.MethodGet)
@@ -32,6 +33,16 @@ func TestOtherClustersAreSafe(t *testing.T) {
 			t.Errorf("ONCED_KUBECONFIG=%s: got error %v, want %q", config, err, refusal)
 		}
 	}
+}
+
+func TestContextCannotChange(t *testing.T) {
+	needKubectl(t)
+	dir := t.TempDir()
+	t.Setenv("ONCED_KUBECONFIG", kubeconfig(t, dir, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") }))
+	c, err := openCluster(t)
+	must(t, err)
+	kubeconfig(t, dir, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "another cluster") })
+	want(t, "the response", c.shell("kubectl get --raw /api"), "{}")
 }
 
 // kubeconfig starts a server, and returns a file in dir that selects it.

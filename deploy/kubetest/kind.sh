@@ -10,6 +10,15 @@ set -euo pipefail
 
 readonly name=onced-test
 
+if [[ ${ONCED_KUBECONFIG:-} -ef ~/.kube/config ]]; then
+	echo 'ONCED_KUBECONFIG is your usual kubeconfig; give the disposable cluster a file of its own' >&2
+	exit 1
+fi
+if [[ ${1:-} =~ ^(load|stop|start)$ && $(kubectl --kubeconfig "${ONCED_KUBECONFIG:?}" config current-context) != "kind-$name" ]]; then
+	echo "ONCED_KUBECONFIG does not select kind-$name; for another cluster, set ONCED_KUBE_MACHINES" >&2
+	exit 1
+fi
+
 case ${1:-} in
 create)
 	kind create cluster --name "$name" --kubeconfig "${ONCED_KUBECONFIG:?}" --wait 5m --config - <<-END
