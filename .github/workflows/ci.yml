@@ -6,9 +6,9 @@ on:
   pull_request:
   workflow_call:
     inputs:
-      long:
-        description: Whether to run all checks except kubernetes, which needs a cluster
-        type: boolean
+      part:
+        description: Which third of all checks to run, from 1 to 3. None has kubernetes, which needs a cluster
+        type: number
         required: true
 
 permissions:
@@ -34,16 +34,16 @@ jobs:
       - run: git config --system safe.directory '*' # The runner's user owns the clone, and root runs the checks.
       - shell: bash
         run: |
-          [[ $LONG == true ]] || exec .ci/run
+          [[ -n $PART ]] || exec .ci/run
           names=$(scripts/test --list)
-          mapfile -t checks < <(awk '$1 != "kubernetes" { print $1 }' <<<"$names")
+          mapfile -t checks < <(awk -v part="$PART" 'NR % 3 + 1 == part && $1 != "kubernetes" { print $1 }' <<<"$names")
           .ci/run "${checks[@]}"
         env:
-          LONG: ${{ inputs.long }}
+          PART: ${{ inputs.part }}
           DOCKER_HOST: unix:///nonexistent # The runner's engine could not mount this container's files.
       - uses: actions/upload-artifact@v4
         if: always()
         with:
-          name: timings
+          name: timings${{ inputs.part }}
           path: .timings
           include-hidden-files: true

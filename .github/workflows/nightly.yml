@@ -11,9 +11,13 @@ permissions:
 
 jobs:
   long:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3] # A job may take only six hours.
     uses: ./.github/workflows/ci.yml
     with:
-      long: true
+      part: ${{ matrix.part }}
 
   kubernetes:
     runs-on: ubuntu-latest # It has Docker and kubectl.

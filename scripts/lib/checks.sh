@@ -20,6 +20,9 @@ readonly planted_bugs='^(TestBugs|TestSearchFindsBugs)$'
 # These tests of the suites of processes do not fit into CI, because they run under load or compile an earlier release.
 readonly slow='^(TestCheckout|TestOrders|TestRotationUnderLoad|TestBesideRelease|Test(Labels|Mistake)WithEarlierRelease)$'
 
+# summarize_counts shows what a test has logged after the word "counted".
+summarize_counts() { sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"; }
+
 check_format() {
 	local file list files=() unformatted
 	list=$(list_files '*.go') || return
@@ -147,8 +150,7 @@ check_orders() {
 check_payments() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestPayments$' ./e2e/frameworks || return
-	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestPayments$' ./e2e/frameworks && summarize_counts
 }
 
 # Open-source shops take payments with and without onced. The tests install them.
@@ -188,8 +190,7 @@ check_differential() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m ./e2e/diffe
 check_upgrade() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestErasedResponses|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases || return
-	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestErasedResponses|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases && summarize_counts
 }
 
 check_packages() {
@@ -235,8 +236,7 @@ check_conform() {
 check_payouts() {
 	need_java
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 30m -run '^TestPayouts$' ./e2e/frameworks || return
-	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
+	ONCED_LONG=1 go_test -count=1 -v -timeout 30m -run '^TestPayouts$' ./e2e/frameworks && summarize_counts
 }
 
 check_generated() {
@@ -342,8 +342,7 @@ check_install() {
 	need_root 'to create a Debian system in a temporary directory'
 	need npm npm
 	need_debian debootstrap python3-venv
-	install_test TestInstall || return
-	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
+	install_test TestInstall && summarize_counts
 }
 
 check_demo() { "$ONCED_BINARY" demo --keys 1000 --repeats 500 --concurrency 32 --kill; }
