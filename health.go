@@ -95,6 +95,8 @@ func (s *ClusterStatus) anyReports(kind FindingKind) bool {
 // checkCluster finds the problems that affect all requests.
 func (s *ClusterStatus) checkCluster(majority bool) {
 	switch {
+	case s.Role == "starting" && s.ClusterID != "":
+		s.addProblem("%s is starting: if this lasts, its log says what it is waiting for", s.NodeID)
 	case s.Role == "starting":
 		s.addProblem("%s has not found its cluster yet: its log says what it is waiting for; "+
 			"if it was a member before, check the mount of its data directory", s.NodeID)

@@ -278,7 +278,7 @@ func (n *Node) Ready() error {
 	case n.hasLeftRaft():
 		return errLeftRaft
 	case n.raft.Load() == nil:
-		return errors.New("this node has not found its cluster yet")
+		return errors.New("this node is still starting")
 	case size > 0:
 		return fmt.Errorf("this node is catching up with the leader, and has received %d of %d MiB of the key table", received>>20, size>>20)
 	case leader.Name == "":

@@ -130,6 +130,7 @@ func TestStatusProblems(t *testing.T) {
 		name, want string
 		statuses   []onced.ClusterStatus
 	}{
+		{"restarting", "NO MAJORITY: protected requests are refused\nn1 is starting: ", []onced.ClusterStatus{{NodeID: "n1", ClusterID: "a", Role: "starting"}}},
 		{"starting", "NO MAJORITY: protected requests are refused\nn1 has not found its cluster yet: ", []onced.ClusterStatus{{NodeID: "n1", Role: "starting"}}},
 		{"first node is disconnected", "degraded: n1 is down: ", []onced.ClusterStatus{
 			{NodeID: "n1", Role: "candidate", Members: []onced.Member{member("n1", "follower"), member("n2", "down"), member("n3", "down")}},
