@@ -137,8 +137,8 @@ func TestImportSourceLimits(t *testing.T) {
 	cli("eval", `local value = '["' .. string.rep('x', 2^20) .. '", 201]'
 		for i = 1, ARGV[1] do redis.call('set', 'idem:POST:/charge:' .. i, value) end`, "0", fmt.Sprint(rounds(3, 600)))
 	out := dryRun(nil, "redis", source).want(t, 1, `huge": the value has 21000001 bytes`, fmt.Sprint(rounds(3, 600), " with a result"))
-	if strings.Contains(out.text, "100%, 1 read") || strings.Contains(out.text, "100%, 2 read") {
-		t.Errorf("the progress is complete too early:\n%s", out.text)
+	if n := strings.Count(out.text, "100%"); n < 1 || n > rounds(1, 2) { // With many keys, a late update is rounded up.
+		t.Errorf("the progress must reach its end once:\n%s", out.text)
 	}
 
 	url, _ := startPostgres(t, nil)

@@ -67,7 +67,8 @@ func (r *Redis) Close() error { return r.conn.Close() }
 // Read implements Source.
 func (r *Redis) Read(ctx context.Context, position string, handle func(Page) error) error {
 	defer context.AfterFunc(ctx, func() { r.conn.Close() })()
-	var done float64
+	resumed, _ := strconv.ParseUint(position, 10, 64) // 0 at the start
+	done := scannedPart(resumed)
 	for {
 		keys, cursor, err := r.scan(cmp.Or(position, "0"))
 		if err != nil {
@@ -75,8 +76,8 @@ func (r *Redis) Read(ctx context.Context, position string, handle func(Page) err
 		}
 		before, scanned := done, max(len(keys), 1)
 		done = 1
-		if position = ""; cursor != 0 { // The cursor is a counter with its bits in reverse order.
-			position, done = strconv.FormatUint(cursor, 10), float64(bits.Reverse64(cursor))/math.MaxUint64
+		if position = ""; cursor != 0 {
+			position, done = strconv.FormatUint(cursor, 10), scannedPart(cursor)
 		}
 		for more := true; more; more = len(keys) > 0 {
 			var page Page
@@ -96,6 +97,9 @@ func (r *Redis) Read(ctx context.Context, position string, handle func(Page) err
 		}
 	}
 }
+
+// scannedPart returns the part of the keys before a cursor, which is a counter with its bits in reverse order.
+func scannedPart(cursor uint64) float64 { return float64(bits.Reverse64(cursor)) / math.MaxUint64 }
 
 // sizedKey is a key with the length of its value.
 type sizedKey struct {
