@@ -90,7 +90,7 @@ func TestClientCannotAskProxyToRetry(t *testing.T) {
 // Google Cloud's load balancer uses a connection for 600 idle seconds, and responds with 502 if it closes at that moment.
 func TestIdleConnectionOutlastsLoadBalancer(t *testing.T) {
 	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge"})
-	if got := gw.server.IdleTimeout; got != 620*time.Second {
+	if got := gw.server.IdleTimeout; got <= 600*time.Second {
 		t.Errorf("an idle connection is closed after %s", got)
 	}
 }

@@ -122,6 +122,9 @@ func run(ctx context.Context, name string, platforms []string, signingKey string
 	if err := r.sign(ctx, filepath.Join(r.out, "SHA256SUMS")); err != nil {
 		return err
 	}
+	if signingKey != "" {
+		log.Print("Signed SHA256SUMS")
+	}
 	if err := os.Rename(r.out, target); err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func (r *release) sign(ctx context.Context, path string) error {
 	cmd := exec.CommandContext(ctx, "ssh-keygen", "-q", "-Y", "sign", "-f", r.signingKey, "-n", signatureNamespace, path)
 	cmd.Stdin, cmd.Stderr = os.Stdin, os.Stderr // ssh-keygen asks for a passphrase only if its input is a terminal.
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("signing with %s: %w; --signing-key needs an SSH key, and ssh-keygen of OpenSSH 8.2 or later", r.signingKey, err)
+		return fmt.Errorf("signing with %s: %w; --signing-key needs an SSH key with its passphrase, and ssh-keygen of OpenSSH 8.2 or later", r.signingKey, err)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ func (f *Facts) checkPorts(c *Check) {
 	exhausted := f.outOfFiles()
 	for _, id := range exhausted {
 		c.add(Error, id+" has run out of open files, so it can neither accept nor open connections",
-			"raise the limit of open files on "+id+", with LimitNOFILE in systemd or with ulimit -n")
+			"raise the limit of open files on "+id+", with LimitNOFILE in systemd or with ulimit -n, or for the whole machine with fs.file-max")
 	}
 	for _, n := range f.Nodes {
 		for _, p := range n.Peers {
