@@ -199,7 +199,7 @@ func (p *pageWriter) types() string {
 	return p.join([]string{reference.Table(rows)})
 }
 
-// overview returns a table with a row for each call, or "" if there are none.
+// overview lists the calls in a table. It returns "" if ids is empty.
 func (p *pageWriter) overview(ids []string) string {
 	if len(ids) == 0 {
 		return ""

@@ -63,7 +63,7 @@ func (g *guide) startHAProxy(ca string, edits ...string) (stop func()) {
 	return stop
 }
 
-// waitForChecks waits until a number of servers have this result of their last check. It counts the servers in the
+// waitForChecks waits until HAProxy reports this check result for the given number of servers. It counts only the
 // backends whose names start with the regular expression prefix.
 func (g *guide) waitForChecks(prefix, result string, servers int) {
 	g.t.Helper()

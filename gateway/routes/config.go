@@ -103,7 +103,7 @@ type Route struct {
 	// How long the operation can take before its outcome is unknown, up to 24 hours. Default: `30s`.
 	Timeout Duration `yaml:"timeout"`
 	// How long a response is replayed, from 1 second to 400 days. A change affects only new keys.
-	// The retention must be longer than any client retries, because a
+	// The retention must exceed the period in which your clients retry, because a
 	// later retry can run again. Default: `24h`.
 	Retention Duration `yaml:"retention"`
 	// How long after the retention a retry fails with `key_expired` instead of running again, up to 400 days.
