@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced/internal/s3"
 	"github.com/onced/onced/internal/s3/s3test"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const twoParts = 16<<20 + 1
@@ -111,7 +111,7 @@ func (l slowLink) Write(p []byte) (int, error) {
 func TestSlowUpload(t *testing.T) {
 	for delay, want := range map[time.Duration]string{stallTimeout / 10: "", 2 * stallTimeout: "no progress for 5m0s"} {
 		server := s3test.New(t)
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			s3test.Dial(t, &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
 				return slowLink{server.Pipe(), delay}, nil
 			}})

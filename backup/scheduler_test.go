@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestOneBackupPerInterval changes the leader during and after a backup, and restarts all nodes.
@@ -14,7 +16,7 @@ func TestOneBackupPerInterval(t *testing.T) {
 	shared := t.TempDir()
 	for name, dirs := range map[string][]string{"shared": {shared, shared}, "separate": {t.TempDir(), t.TempDir()}} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				c := &testCluster{delay: 3 * time.Minute}
 				start := func(ctx context.Context) {
 					for i, dir := range dirs {
@@ -45,7 +47,7 @@ func TestOneBackupPerInterval(t *testing.T) {
 }
 
 func TestFailuresAndMetrics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c, d := &testCluster{}, Dir(t.TempDir())
 		c.damaged.Store(true)
 		leader, follower := c.add(0, d, 1), c.add(1, d, 1)
@@ -83,7 +85,7 @@ func (hangingDir) write(ctx context.Context, _ string, _ io.Reader, _ int64, _ f
 }
 
 func TestStalledBackup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		err := new(testCluster).add(0, hangingDir{Dir(t.TempDir())}, 1).check(t.Context())
 		if err == nil || !strings.Contains(err.Error(), "no progress") {
 			t.Errorf("got the error %v", err)

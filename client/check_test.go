@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // checked returns the acts of a network on which n1 does not respond to calls. health is what happens to the checks of n1.
@@ -54,7 +54,7 @@ func (n *network) checks() int {
 
 // TestHungNode verifies that calls switch to another node soon after a node has stopped responding.
 func TestHungNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(checked(hang))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -70,7 +70,7 @@ func TestHungNode(t *testing.T) {
 
 // TestNodeHangsLater verifies that the client continues to check a node while calls wait for it.
 func TestNodeHangsLater(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(checked(deliver))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -85,7 +85,7 @@ func TestNodeHangsLater(t *testing.T) {
 func TestSlowNode(t *testing.T) {
 	for name, health := range map[string]act{"ready": deliver, "busy": slow, "no leader": shed, "shutting down": refuse} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(func(r *http.Request) act {
 					if r.URL.Path == "/readyz" {
 						return health
@@ -109,7 +109,7 @@ func TestSlowNode(t *testing.T) {
 
 // TestLargeBody verifies that a node is not checked while it receives a large body, which can delay the check.
 func TestLargeBody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(func(r *http.Request) act {
 			if r.URL.Path == "/readyz" {
 				return hang
@@ -133,7 +133,7 @@ func TestLargeBody(t *testing.T) {
 
 // TestUncheckedCalls verifies that a call waits until its time limit if it cannot be repeated, or if there is no other node.
 func TestUncheckedCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(hang))
 		three := newClient(t, n)
 		defer finish(t, three, n)
@@ -150,7 +150,7 @@ func TestUncheckedCalls(t *testing.T) {
 
 // TestLimitedConnections verifies that a check does not fail because it has to wait for a connection.
 func TestLimitedConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var dialed []string
 		transport := &http.Transport{MaxConnsPerHost: 1, DisableKeepAlives: true}
 		transport.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
@@ -179,7 +179,7 @@ func TestLimitedConnections(t *testing.T) {
 
 // TestCloseDuringCheck verifies that Close ends a check, and that no check begins after it.
 func TestCloseDuringCheck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(checked(hang))
 		c := newClient(t, n)
 		var calls sync.WaitGroup

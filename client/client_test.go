@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -17,11 +16,12 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestCalls compares the result of each call over HTTP with that of the Keeper.
 func TestCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -71,7 +71,7 @@ func TestCalls(t *testing.T) {
 }
 
 func TestOperatorCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -123,7 +123,7 @@ func TestFailover(t *testing.T) {
 		{"502", map[string]act{"n1": gateway502}, "", "n1 n2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(byHost(c.acts))
 				cl := newClient(t, n)
 				r, err := cl.Reserve(within(t, 10*time.Second), reserveOf("k"))
@@ -142,7 +142,7 @@ func TestFailover(t *testing.T) {
 
 // TestOneOwner verifies that all tries of a reserve have the same owner.
 func TestOneOwner(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		tries := 0
 		n := newNetwork(func(*http.Request) act {
 			if tries++; tries < 7 {
@@ -170,7 +170,7 @@ func TestOneOwner(t *testing.T) {
 // TestLateReservation verifies that the caller does not get a reservation whose lease may have expired. The outcome of
 // its operation may already be settled.
 func TestLateReservation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(lose))
 		c := newClient(t, n)
 		time.AfterFunc(time.Second, func() { n.become(always(refuse)) })
@@ -188,7 +188,7 @@ func TestLateReservation(t *testing.T) {
 
 // TestReasonOfFailure verifies that the error of a call contains why a node failed, even if the last try ended with the call.
 func TestReasonOfFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		tries := 0
 		n := newNetwork(func(*http.Request) act {
 			if tries++; tries == 1 {
@@ -207,7 +207,7 @@ func TestReasonOfFailure(t *testing.T) {
 
 // TestFinalErrors verifies that a call is not repeated after a node has refused it.
 func TestFinalErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -236,7 +236,7 @@ func TestFinalErrors(t *testing.T) {
 
 // TestRetryAfter verifies that a node gets no calls before its Retry-After, while others do.
 func TestRetryAfter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		start := time.Now()
 		n := newNetwork(func(*http.Request) act {
 			if time.Since(start) < 900*time.Millisecond {
@@ -265,7 +265,7 @@ func TestRetryAfter(t *testing.T) {
 
 // TestFailoverLogRate verifies that failovers are logged once per second at most.
 func TestFailoverLogRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var log bytes.Buffer
 		n := newNetwork(always(refuse))
 		c := newClient(t, n, func(cfg *client.Config) { cfg.Logger, cfg.Rounds = slog.New(slog.NewTextHandler(&log, nil)), 2 })
@@ -282,7 +282,7 @@ func TestFailoverLogRate(t *testing.T) {
 
 // TestRounds verifies that Config.Rounds ends a call before its deadline.
 func TestRounds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(refuse))
 		c := newClient(t, n, func(cfg *client.Config) { cfg.Rounds = 1 })
 		defer finish(t, c, n)
@@ -303,7 +303,7 @@ func TestRounds(t *testing.T) {
 // TestOperatorCallsAreSentOnce verifies that an operator's call is not repeated if it may have arrived,
 // because the record may have changed since.
 func TestOperatorCallsAreSentOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		for _, c := range []struct {
 			act   act
 			tries int
@@ -326,7 +326,7 @@ func TestOperatorCallsAreSentOnce(t *testing.T) {
 
 // TestWaitIsShared verifies that the time a call has waited at one node is not repeated at the next.
 func TestWaitIsShared(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(func(r *http.Request) act {
 			if r.URL.Hostname() == "n1" && r.URL.Path != "/readyz" {
 				return hang
@@ -353,7 +353,7 @@ func TestWaitIsShared(t *testing.T) {
 }
 
 func TestHeaders(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n, func(cfg *client.Config) { cfg.Token, cfg.Tenant = "secret", "ours" })
 		defer finish(t, c, n)
@@ -422,7 +422,7 @@ func TestInvalidConfig(t *testing.T) {
 func TestFailedReserveIsCanceled(t *testing.T) {
 	for name, a := range map[string]act{"lost responses": lose, "late arrival": later, "hangs": hang} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(always(a))
 				n.delay = func() time.Duration { return 5 * time.Second }
 				c := newClient(t, n)
@@ -443,7 +443,7 @@ func TestFailedReserveIsCanceled(t *testing.T) {
 // TestNothingToCancel verifies that the client does not cancel a reserve if nothing was sent, or if the
 // caller supplied the owner.
 func TestNothingToCancel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		own := reserveOf("k")
 		own.Owner = "mine"
 		for _, c := range []struct {
@@ -465,7 +465,7 @@ func TestNothingToCancel(t *testing.T) {
 
 // TestCloseTimeout verifies that Close respects its context while a cancel keeps failing.
 func TestCloseTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(hang))
 		c := newClient(t, n)
 		_, err := c.Reserve(within(t, time.Second), reserveOf("k"))

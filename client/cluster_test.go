@@ -7,13 +7,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // member is a node of a cluster whose ID repeats one digit.
@@ -71,7 +71,7 @@ func (h *hosts) client(t *testing.T, urls ...string) *client.Client {
 
 // TestFirstResponseDoesNotDecide makes another cluster respond first. It is large enough, but has no majority.
 func TestFirstResponseDoesNotDecide(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		h := &hosts{delay: map[string]time.Duration{"n2": time.Second, "n3": time.Second}}
 		ours := member{digit: "a", members: 3}
 		h.start(member{digit: "b", members: 3}, "n1")
@@ -87,7 +87,7 @@ func TestFirstResponseDoesNotDecide(t *testing.T) {
 }
 
 func TestMajorityDoesNotWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		h := new(hosts)
 		h.start(member{digit: "a", members: 3}, "n1", "n2")
 		_, err := h.client(t, threeNodes...).Reserve(within(t, time.Millisecond), reserveOf("k"))
@@ -98,7 +98,7 @@ func TestMajorityDoesNotWait(t *testing.T) {
 // TestReplacedSingleNode verifies that only a node on loopback counts as a developer's.
 func TestReplacedSingleNode(t *testing.T) {
 	for host, want := range map[string]onced.Code{"localhost": "", "127.0.0.2": "", "n1": onced.CodeUnavailable} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			h := new(hosts)
 			h.start(member{digit: "a", members: 1}, host)
 			c := h.client(t, "http://"+host)
@@ -113,7 +113,7 @@ func TestReplacedSingleNode(t *testing.T) {
 
 // TestTokenOfReplacedNode verifies that a holder cannot end the reservation that has its token on the next node.
 func TestTokenOfReplacedNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		h := new(hosts)
 		h.start(member{digit: "a", members: 1}, "localhost")
 		c := h.client(t, "http://localhost")

@@ -23,6 +23,7 @@ import (
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // combining is a client that combines its calls, with its network.
@@ -169,7 +170,7 @@ func (n *network) serveWith(k onced.Keeper) {
 const batchPath = "/v1/batch"
 
 func TestLoneCallIsNotDelayed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(always(deliver)))
 		defer c.finish()
 		for i := range 10 {
@@ -181,7 +182,7 @@ func TestLoneCallIsNotDelayed(t *testing.T) {
 }
 
 func TestConcurrentCallsAreCombined(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(slow))
 		n.delay = func() time.Duration { return time.Millisecond }
 		c := newCombining(t, n)
@@ -227,7 +228,7 @@ func TestCombinedResults(t *testing.T) {
 	for _, token := range []string{"client", "gateway", "backup", "wrong"} {
 		for name, obstacle := range obstacles {
 			t.Run(token+"/"+name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
 					alone, _ := mixedCalls(t, token, func(*combining) {})
 					combined, batches := mixedCalls(t, token, func(c *combining) { obstacle(c); c.fill() })
 					if name == "proxy" && token == "gateway" { // The batch may have arrived, so the caller must cancel its owner.
@@ -341,7 +342,7 @@ func mixedCalls(t *testing.T, token string, prepare func(*combining)) (results m
 }
 
 func TestRefusedBatchesPause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(always(deliver)), func(cfg *client.Config) { cfg.Timeout, cfg.TryTimeout = time.Hour, time.Hour })
 		defer c.finish()
 		var batches atomic.Int64
@@ -367,7 +368,7 @@ func TestRefusedBatchesPause(t *testing.T) {
 func TestEndOfOneMember(t *testing.T) {
 	for stage, after := range map[string]time.Duration{"gathering": time.Millisecond, "connecting": 15 * time.Millisecond, "sent": 50 * time.Millisecond} {
 		t.Run(stage, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(always(deliver))
 				n.serveWith(hooked{n.keeper, func(ctx context.Context, _ onced.ReserveRequest) error {
 					time.Sleep(100 * time.Millisecond)
@@ -407,7 +408,7 @@ func TestEndOfOneMember(t *testing.T) {
 // TestDeadlinesOfMembers verifies that each member waits as long as it would alone, and that the node stops when the last
 // one has left.
 func TestDeadlinesOfMembers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(always(hang)), func(cfg *client.Config) { cfg.Nodes = threeNodes[:1] }).fill()
 		defer c.finish()
 		results := map[time.Duration]func() reserved{}
@@ -428,7 +429,7 @@ func TestDeadlinesOfMembers(t *testing.T) {
 }
 
 func TestMembersLeaveFrozenNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(byHost(map[string]act{"n1": hang})))
 		defer c.finish()
 		var results []func() reserved
@@ -446,7 +447,7 @@ func TestMembersLeaveFrozenNode(t *testing.T) {
 
 // TestReplayInStalledBatch lets a node lose its leader. It can then replay, but not reserve.
 func TestReplayInStalledBatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n, elected := newNetwork(always(deliver)), make(chan struct{})
 		n.store(t, keyOf("stored"), nil)
 		var limited atomic.Int64
@@ -475,7 +476,7 @@ func TestReplayInStalledBatch(t *testing.T) {
 }
 
 func TestBusyNodeGetsNoCopies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		n.serveWith(hooked{n.keeper, func(_ context.Context, r onced.ReserveRequest) error {
 			if r.Key == "slow" {
@@ -496,7 +497,7 @@ func TestBusyNodeGetsNoCopies(t *testing.T) {
 }
 
 func TestLargeReplaysInBatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n, body := newNetwork(always(deliver)), bytes.Repeat([]byte("x"), 1<<20)
 		c := newCombining(t, n, func(cfg *client.Config) { cfg.Rounds, cfg.Nodes = 1, threeNodes[:1] }).fill()
 		defer c.finish()
@@ -516,7 +517,7 @@ func TestLargeReplaysInBatch(t *testing.T) {
 }
 
 func TestResponseLimitOfMembers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		n.store(t, keyOf("long"), make([]byte, 1000))
 		c := newCombining(t, n, func(cfg *client.Config) { cfg.Rounds, cfg.Nodes, cfg.MaxResponseBytes = 1, threeNodes[:1], 500 }).fill()
@@ -539,7 +540,7 @@ func (t trace) TraceID() string        { return t.id }
 func (t trace) CallNode(h http.Header) { h.Set("Traceparent", "trace "+t.id) }
 
 func TestCallsThatStayAlone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(always(deliver))).fill()
 		defer c.finish()
 		ctx := t.Context()
@@ -570,7 +571,7 @@ func TestCallsThatStayAlone(t *testing.T) {
 }
 
 func TestCustomTransportGetsEachCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(slow))
 		c := &combining{Client: newClient(t, n), t: t, n: n, unfill: func() {}}
 		defer c.finish()

@@ -11,10 +11,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestResultsReachTheirCallers lets many callers with short deadlines share a client and a few keys, in several tenants
@@ -23,7 +23,7 @@ import (
 func TestResultsReachTheirCallers(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { shareClient(t, seed) })
+			testenv.InVirtualTime(t, func(t *testing.T) { shareClient(t, seed) })
 		})
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -34,7 +34,7 @@ func TestEnvironment(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv("ONCED_NODES", c.nodes)
 			t.Setenv("ONCED_TOKEN", c.token)
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				var calls []string
 				n := newNetwork(func(r *http.Request) act {
 					if r.Method == http.MethodPost {

@@ -7,12 +7,12 @@ import (
 	"log"
 	"net/http"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // unstoring is a Keeper that cannot store outcomes.
@@ -50,7 +50,7 @@ func TestBrokenEventStreams(t *testing.T) {
 	} {
 		for _, protocol := range []string{"HTTP1", "HTTP2"} {
 			t.Run(c.name+" "+protocol, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
 					var keeper onced.Keeper = newKeeper()
 					handler := &charge{then: func(w http.ResponseWriter, r *http.Request) {
 						w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -334,7 +335,7 @@ func (c *counts) Report(_ context.Context, r onced.Report) error {
 }
 
 func TestObservedGuard(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, handler := &counts{Keeper: newKeeper(), results: map[onced.ObservedResult]uint64{}}, respondingWith(402, "", "Onced-Outcome", "executed")
 		h := shop(keeper, handler, observing, func(o *client.Options) { o.Optional = true })
 		for _, key := range []string{"a", "b", "b", ""} {
@@ -351,7 +352,7 @@ func TestObservedGuard(t *testing.T) {
 }
 
 func TestGuardInBatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(always(deliver))).fill()
 		defer c.finish()
 		h := shop(c.Client, respondingWith(201, ""))
@@ -363,7 +364,7 @@ func TestGuardInBatch(t *testing.T) {
 
 // TestOldNodeFailsClosed renames the field, so that the node refuses it as one of an earlier release does.
 func TestOldNodeFailsClosed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		n.handler = withoutField(n.handler, "labels")
 		c := newCombining(t, n).fill()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func keyInBody(o *client.Options) {
@@ -44,7 +45,7 @@ func TestKeyFunction(t *testing.T) {
 
 func TestBrowserWaits(t *testing.T) {
 	for wait, want := range map[time.Duration]time.Duration{0: 10 * time.Second, time.Second: time.Second, -1: 0} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			done := make(chan struct{})
 			defer close(done)
 			h := protect(newKeeper(), &charge{then: func(http.ResponseWriter, *http.Request) { <-done }}, func(o *client.Options) { o.Wait = wait })
@@ -60,7 +61,7 @@ func TestBrowserWaits(t *testing.T) {
 }
 
 func TestSlowUpload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r := chargeRequest(t.Context(), "k", "")
 		body, sender := io.Pipe()
 		r.Body, r.ContentLength = body, 90_000

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // get calls the cluster, which must take no time. It then waits for the search for the leader, unless a node delays it.
@@ -39,7 +40,7 @@ func (n *network) calls() (hosts string, searches int) {
 // TestLeader verifies that calls go to the leader after the first response, also after a new election and after the
 // leader failed.
 func TestLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -82,7 +83,7 @@ func TestShortDeadline(t *testing.T) {
 		"the try had enough time":     {deadline: time.Second, busy: true, want: "n2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(func(r *http.Request) act {
 					if r.URL.Hostname() == "n1" && strings.Contains(r.URL.Path, "slow") {
 						return hang
@@ -109,7 +110,7 @@ func TestShortDeadline(t *testing.T) {
 // TestUnknownLeader verifies that a client searches less and less often if its list does not contain the leader, and
 // that no call waits for a search.
 func TestUnknownLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(func(r *http.Request) act {
 			if r.URL.Hostname() == "n2" {
 				return hang
@@ -147,7 +148,7 @@ func TestUnknownLeader(t *testing.T) {
 
 // TestFailingLeader verifies that a leader that responds to searches but fails calls gets few of them.
 func TestFailingLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(func(r *http.Request) act {
 			if r.URL.Hostname() == "n1" && r.URL.Path != "/readyz" {
 				return cut
@@ -169,7 +170,7 @@ func TestFailingLeader(t *testing.T) {
 
 // TestFailoverDuringSearch verifies that the result of a search does not replace a newer decision.
 func TestFailoverDuringSearch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(func(r *http.Request) act {
 			if r.URL.Path == "/readyz" {
 				return slow
@@ -196,7 +197,7 @@ func TestFailoverDuringSearch(t *testing.T) {
 
 // TestLateFollower verifies that a response of a follower does not start a search if calls already go to another node.
 func TestLateFollower(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(func(r *http.Request) act {
 			if r.URL.Path == "/v1/keys/late" {
 				return slow
@@ -219,7 +220,7 @@ func TestLateFollower(t *testing.T) {
 
 // TestCloseDuringSearch verifies that Close ends a search, and that no search begins after it.
 func TestCloseDuringSearch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(byHost(map[string]act{"n2": hang, "n3": hang}))
 		n.elect("n3")
 		c := newClient(t, n)

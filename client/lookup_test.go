@@ -22,6 +22,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 type lookupFunc = func(context.Context, client.Question) (*client.Response, error)
@@ -37,7 +38,7 @@ func finding(r *client.Response, err error) lookupFunc {
 // withNodes runs a test in virtual time, with a Client that calls the HTTP API.
 func withNodes(t *testing.T, test func(t *testing.T, c *client.Client, n *network), tune ...func(*client.Config)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n, tune...)
 		defer finish(t, c, n)
@@ -308,7 +309,7 @@ func TestOnUnknown(t *testing.T) {
 		"with retry": {status: 500, onLapse: onced.Retry},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				memory, a := clienttest.NewMemoryClient(), &alerts{}
 				if c.crashed {
 					memory.StageUnknown("k", clienttest.Stage{Account: "acme"})

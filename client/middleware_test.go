@@ -12,12 +12,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func newKeeper() *fsmtest.Keeper {
@@ -290,7 +290,7 @@ func TestMiddlewareTenants(t *testing.T) {
 // fail or wait.
 func TestMiddlewareConcurrent(t *testing.T) {
 	for _, wait := range []time.Duration{0, time.Minute} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			handler := respondingWith(201, "one")
 			respond := handler.then
 			handler.then = func(w http.ResponseWriter, r *http.Request) { time.Sleep(2 * time.Second); respond(w, r) }
@@ -375,7 +375,7 @@ func TestMiddlewareUnavailable(t *testing.T) {
 // TestMiddlewareSlowStorage verifies that the client gets outcome_unknown if the response cannot be
 // stored in time, and that the response is stored later.
 func TestMiddlewareSlowStorage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, handler := newKeeper(), respondingWith(201, "late")
 		respond := handler.then
 		handler.then = func(w http.ResponseWriter, r *http.Request) {
@@ -521,7 +521,7 @@ func TestMiddlewareDescribesRequest(t *testing.T) {
 // TestMiddlewareUnstoredRedirect verifies that a client never gets a redirect that would lead to a
 // conflict.
 func TestMiddlewareUnstoredRedirect(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, handler := newKeeper(), respondingWith(308, "", "Location", "/charge/")
 		redirect := handler.then
 		handler.then = func(w http.ResponseWriter, r *http.Request) {
@@ -565,7 +565,7 @@ func TestMiddlewareLease(t *testing.T) {
 		}, onced.CodeUnavailable, 30 * time.Second, true, 201},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				keeper, handler := newKeeper(), respondingWith(201, "")
 				respond := handler.then
 				var lost []onced.Code
@@ -607,7 +607,7 @@ func TestMiddlewareLease(t *testing.T) {
 
 // TestHangingHandler verifies that a key does not remain in progress forever if the handler hangs.
 func TestHangingHandler(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		k, ended := newKeeper(), make(chan bool)
 		h := protect(k, &charge{then: func(_ http.ResponseWriter, r *http.Request) {
 			<-r.Context().Done()
@@ -624,7 +624,7 @@ func TestHangingHandler(t *testing.T) {
 
 // TestPanickingScope verifies that the lease ends if the Scope option panics for the target of a redirect.
 func TestPanickingScope(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		k := newKeeper()
 		h := protect(k, &charge{then: func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/", http.StatusTemporaryRedirect) }},
 			func(o *client.Options) { o.Scope = func(r *http.Request) string { return r.URL.Path[1:2] } })

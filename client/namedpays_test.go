@@ -8,12 +8,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 type cart struct{ Order, Card string }
@@ -161,7 +161,7 @@ func TestNamedPaymentMistakes(t *testing.T) {
 }
 
 func TestNamedInMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		began, visa := time.Now(), cart{"7", "visa"}
 		for _, step := range []string{"", "charge"} {
 			memory, s := clienttest.NewMemoryClient(), &store{}

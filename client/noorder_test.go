@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // emptySession makes the order function return no order, and err.
@@ -46,7 +47,7 @@ func TestInterruptedKeyWithoutOrder(t *testing.T) {
 }
 
 func TestRunningAndExpiredKeyWithoutOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, unpaid := newKeeper(), saying(onced.OrderUnpaid)
 		handler := &charge{then: func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) }}
 		empty := payingShop(keeper, handler, unpaid, emptySession(nil))

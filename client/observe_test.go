@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func observing(o *client.Options) { o.Mode = client.Observe }
@@ -134,7 +135,7 @@ func (r *reported) want(t *testing.T, want map[string]uint64) {
 func TestObserveDuringOutage(t *testing.T) {
 	for name, fate := range map[string]act{"refused": refuse, "hanging": hang, "lost": lose} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(always(fate))
 				got, cluster, c := receiveReports(n), newClient(t, n), respondingWith(201, "done")
 				h, began := protect(cluster, c, observing), time.Now()
@@ -179,7 +180,7 @@ func TestObservedDuplicateOfRunningAttempt(t *testing.T) {
 		{[]attempt{{401, 5}, {429, 0}}, 200},
 		{[]attempt{{401, 5}, {429, 9}}, 200},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			keeper := newKeeper()
 			for _, a := range c.attempts {
 				slow := &charge{then: func(w http.ResponseWriter, _ *http.Request) {
@@ -198,7 +199,7 @@ func TestObservedDuplicateOfRunningAttempt(t *testing.T) {
 }
 
 func TestObservedHandlerThatGivesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, c := newKeeper(), &charge{then: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}
 		do(protect(keeper, c, observing), chargeRequest(within(t, time.Second), "k", "{}"))
 		if w := do(protect(keeper, c), chargeRequest(t.Context(), "k", "{}")); !strings.Contains(w.Body.String(), "outcome_unknown") {
@@ -208,7 +209,7 @@ func TestObservedHandlerThatGivesUp(t *testing.T) {
 }
 
 func TestProtectedRouteInsideObservedServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, c := newKeeper(), respondingWith(201, "done")
 		h := protect(keeper, &charge{then: protect(keeper, c).ServeHTTP}, observing)
 		for range 2 {
@@ -233,7 +234,7 @@ func (k *routeCounter) Report(_ context.Context, r onced.Report) error {
 }
 
 func TestObservedRoutesAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper := &routeCounter{Keeper: newKeeper()}
 		h := protect(keeper, respondingWith(201, ""), observing)
 		for i := range 300 {

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 type orderLookup = func(context.Context, []string) (onced.OrderStatus, error)
@@ -140,7 +141,7 @@ func TestPaysLogsFailedLookupWithoutLogger(t *testing.T) {
 			return onced.OrderUnpaid, nil
 		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			var logged bytes.Buffer
 			log.SetOutput(&logged)
 			keeper := newKeeper()
@@ -211,7 +212,7 @@ func TestPaysStoresErrorThatOutcomeAccepts(t *testing.T) {
 }
 
 func TestPaysObserved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper, handler := newKeeper(), respondingWith(402, "") // Only the lookup knows of the payment.
 		h := payingShop(keeper, handler, func(context.Context, []string) (onced.OrderStatus, error) {
 			time.Sleep(900 * time.Millisecond)
@@ -263,7 +264,7 @@ func TestPaysAfterStagedUnknown(t *testing.T) {
 func TestPaysWithUnreliableNetwork(t *testing.T) {
 	for _, fault := range []act{cut, lose, later, garble} {
 		for disturbed := range 3 {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				calls := 0
 				n := newNetwork(func(*http.Request) act {
 					if calls++; calls-1 == disturbed {
@@ -280,7 +281,7 @@ func TestPaysWithUnreliableNetwork(t *testing.T) {
 }
 
 func TestPaysCancelsLostGrant(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
 		c := newClient(t, n)
 		defer finish(t, c, n)
@@ -295,7 +296,7 @@ func TestPaysCancelsLostGrant(t *testing.T) {
 }
 
 func TestPaysInBatches(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := newCombining(t, newNetwork(always(deliver))).fill()
 		defer c.finish()
 		wantCode(t, payOrder(t.Context(), c.Client, "k", saying(onced.OrderUnpaid)), "")

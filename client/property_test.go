@@ -7,13 +7,13 @@ import (
 	"net/http"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/seeded"
 	"github.com/onced/onced/lab/seeds"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestOnce sends many reserves for a few keys, each with its own client, over a network that loses,
@@ -22,7 +22,7 @@ import (
 func TestOnce(t *testing.T) {
 	for seed := range seeds.All(t, 10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { once(t, seeded.New(seed)) })
+			testenv.InVirtualTime(t, func(t *testing.T) { once(t, seeded.New(seed)) })
 		})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
@@ -15,6 +14,7 @@ import (
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestReady verifies that one ready node is sufficient, and that Ready respects its timeout.
@@ -32,7 +32,7 @@ func TestReady(t *testing.T) {
 		{"silence", map[string]act{"n1": hang, "n2": hang, "n3": hang}, onced.CodeUnavailable, "http://n3:1", 2 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := newNetwork(byHost(c.acts))
 				cl := newClient(t, n)
 				start := time.Now()

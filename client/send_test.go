@@ -8,11 +8,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 type roundTripper func(*http.Request) (*http.Response, error)
@@ -86,7 +86,7 @@ func TestSend(t *testing.T) {
 		{"redirected before the operation", []roundTripper{redirect(307)}, 201, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				response, bodies, err := sendCharge(t.Context(), t, append(c.responses, responding(c.status, "ok", marker...))...)
 				if err != nil {
 					t.Fatal(err)
@@ -109,7 +109,7 @@ func TestSend(t *testing.T) {
 
 // TestSendGivesUp verifies that the caller learns that the operation may have happened.
 func TestSendGivesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		start := time.Now()
 		_, bodies, err := sendCharge(t.Context(), t, breaking)
 		if onced.AsProblem(err).Advice() != onced.RetrySameKey || len(bodies) < 10 {

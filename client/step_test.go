@@ -10,12 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func withSteps(o *client.Options) { o.Steps = true }
@@ -61,7 +61,7 @@ func TestStoppedResponseIsNotSent(t *testing.T) {
 		"events":   func(e *effect) *charge { return careless(e, 200, "Content-Type", "text/event-stream") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				memory, e, a := clienttest.NewMemoryClient(), &effect{err: io.EOF}, &alerts{}
 				h := protect(memory, handler(e), withSteps, func(o *client.Options) { o.OnUnknown = a.add })
 				for range 3 {

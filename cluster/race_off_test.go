@@ -9,5 +9,3 @@ var (
 	hour         = time.Hour // for leases in virtual time
 	defaultSeeds = 6         // for TestRandom
 )
-
-func protectTimers() (restore func()) { return func() {} }

@@ -4,15 +4,16 @@ import (
 	"context"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestSharedCall starts callers that repeat their call at once. Each call must get the result of a run that has started
 // after it, and many callers must share all their runs.
 func TestSharedCall(t *testing.T) {
 	for _, callers := range []int{1, 2, 2 * manyCallers, 5 * manyCallers} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			const calls, duration = 100, 3 * time.Millisecond
 			runs := 0
 			s := &sharedCall[time.Time]{run: func() (time.Time, error) {
@@ -44,7 +45,7 @@ func TestSharedCall(t *testing.T) {
 
 // TestSharedCallWithFewerCallers verifies that a call does not wait long for others that do not return.
 func TestSharedCallWithFewerCallers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := &sharedCall[int]{run: func() (int, error) { return 0, nil }}
 		var group sync.WaitGroup
 		for range 2 * manyCallers {

@@ -6,13 +6,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // virtualCluster has nodes in virtual time, which are connected in memory. Time advances only
@@ -32,8 +32,7 @@ func inVirtualTime(t *testing.T, adjust func(*cluster.Config), f func(c *virtual
 func withVirtualNodes(t *testing.T, nodes int, adjust func(*cluster.Config), f func(c *virtualCluster)) {
 	t.Helper()
 	root := memoryDir(t)
-	defer protectTimers()()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c := &virtualCluster{&testCluster{t: t, nodes: make([]*cluster.Node, nodes)}, memnet.New()}
 		c.adjust = func(_ int, cfg *cluster.Config) {
 			cfg.Listen = func(serverID string) (peer.Link, error) { return c.net.Join(serverID, cfg.ClusterAddr, nil) }

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // blockingUpstream responds to some keys only when the test provides the response.
@@ -81,7 +81,7 @@ func TestMaxConcurrent(t *testing.T) {
 // TestMaxConcurrentExpiredRecord verifies that a busy route does not replay a record that has expired by the
 // cluster's clock.
 func TestMaxConcurrentExpiredRecord(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		u := startBlockingUpstream(t, "slow")
 		gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1", Retention: "1s"})
 		gw.send(charge("done", "x")).expect(t, 201, "")
@@ -157,7 +157,7 @@ func TestWaitingDuplicatesTakeNoSlot(t *testing.T) {
 // TestWaitingDuplicateTakesOver verifies that a waiting duplicate takes over when the lease expires, but not
 // while it is renewed.
 func TestWaitingDuplicateTakesOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		u := startBlockingUpstream(t)
 		gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1", Wait: "60s", OnUnknown: "retry", Lease: "1s"})
 		id := onced.ID{Tenant: "acme", Key: "k"} // reserved by a gateway that has crashed
@@ -288,7 +288,7 @@ func TestMaxBodyMemoryDecoded(t *testing.T) {
 }
 
 func TestSlowBody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		u, m := startBlockingUpstream(t), &countingMeter{}
 		c := Config{Tenant: "header:X-Account", BodyTimeout: "1s", Routes: []Route{{Match: "POST /charge"}}}
 		gw := startGatewayWith(t, u.upstream, c, Deps{Meter: m})

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // adviceTest is a service behind two gateways with the same Keeper. Its first charge fails, and all others succeed.
@@ -173,7 +173,7 @@ func TestAdviceEnds(t *testing.T) {
 		for failure, fail := range failures {
 			for _, times := range [][2]time.Duration{{30 * time.Second, 30 * time.Second}, {5 * time.Second, 2 * time.Second}, {time.Minute, 3 * time.Minute}} {
 				t.Run(c.name+"/"+failure+"/"+times[0].String(), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) {
+					testenv.InVirtualTime(t, func(t *testing.T) {
 						a := &adviceTest{fail: fail, lookUp: c.lookUp}
 						route := policy(c.onUnknown)
 						route.Timeout, route.ProbeAfter = Duration(times[0].String()), Duration(times[1].String())

@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestParsePrefer(t *testing.T) {
@@ -380,7 +380,7 @@ func TestStatusWithoutMajority(t *testing.T) {
 }
 
 func TestStatusExpired(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge", Retention: "1s", Tombstone: "1h", KeepHeaders: []string{"Date"}})
 		location := gw.send(charge("k", "x", async)).accepted(t)
 		gw.fetch(location+"?wait=20s", "acme").expect(t, 201, "")

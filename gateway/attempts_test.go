@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-	"testing/synctest"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // expectSettled checks the outcome of each attempt, and who has settled it.
@@ -45,7 +45,7 @@ func TestAttemptsAfterLookupInBackground(t *testing.T) {
 		lookUp http.HandlerFunc
 		state  onced.State
 	}{"executed by lookup": {found, onced.StateCompleted}, "not_executed by lookup": {notExecuted, onced.StateAbsent}} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			a := &adviceTest{fail: breaks, lookUp: c.lookUp}
 			defer a.start(t, policy("probe"))()
 			a.send()

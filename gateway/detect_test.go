@@ -5,12 +5,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // detectorTest is a gateway with only a detector.
@@ -50,7 +50,7 @@ func (w *detectorTest) expect(t *testing.T, tenant string, suspected, logged int
 }
 
 func TestDetectRetry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newDetectorTest()
 		w.reserve("acme", "k1", "p", nil)
 		time.Sleep(59 * time.Second)
@@ -76,7 +76,7 @@ func TestDetectRetry(t *testing.T) {
 
 // TestDetectRetryIgnores verifies that other requests are not reported as retries with a new key.
 func TestDetectRetryIgnores(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newDetectorTest()
 		w.reserve("acme", "k1", "p", nil)
 		w.reserve("acme", "k1", "p", nil) // the same key, which was released
@@ -95,7 +95,7 @@ func TestDetectRetryIgnores(t *testing.T) {
 // TestDetectRetryMemory verifies that the memory is limited, and that a busy tenant does not affect the
 // detection for others.
 func TestDetectRetryMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newDetectorTest()
 		const quiet = 1000
 		for i := range quiet {

@@ -2,10 +2,10 @@ package gateway
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // The recordings in e2e/releases test that the records of the first release match. These tests cover the limits.
@@ -43,7 +43,7 @@ func TestEarlierRuleIsOnlyForEarlierRecords(t *testing.T) {
 }
 
 func TestEarlierBodiesAreDecodedOneAtATime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		const brotliOfX = "\x0b\x00\x80x\x03"
 		gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
 		gw.send(charge("new", "x")).expect(t, 201, "")

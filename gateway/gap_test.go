@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/protect"
 )
 
@@ -39,7 +40,7 @@ type gapTest struct {
 // runGapTest runs a test. The lookup of its ledger tells accounts apart if the route declares that.
 func runGapTest(t *testing.T, byAccount bool, test func(*gapTest)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		route := probing
 		route.Lease, route.Timeout, route.ProbeAfter, route.ProbeByAccount = "3s", "10s", "1s", byAccount
 		s := &gapTest{T: t, table: newHookedKeeper(), log: newLogBuffer(), ledger: &ledger{}}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // till is a service behind a gateway, in virtual time. The headers of a request determine what it does: Takes, Status,
@@ -56,7 +57,7 @@ func addLookup(r *Route) {
 
 func runTill(t *testing.T, c Config, test func(*till)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		c.Upstream, c.Tenant = "http://service", cmp.Or(c.Tenant, "header:X-Account")
 		s := &till{t: t, config: c, log: newLogBuffer(), keeper: newHookedKeeper(), listener: memnet.Listen(), charged: map[[2]string]bool{}}
 		service := &http.Server{Handler: s}

@@ -15,7 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -23,11 +22,12 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // runInVirtualTime runs a subtest in a synctest bubble.
 func runInVirtualTime(t *testing.T, name string, test func(t *testing.T)) {
-	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+	t.Run(name, func(t *testing.T) { testenv.InVirtualTime(t, test) })
 }
 
 // listen opens a loopback port. In a synctest bubble, whose clock starts in 2000 and stops while a goroutine waits

@@ -8,11 +8,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func compressed(text string) string {
@@ -65,7 +65,7 @@ func TestStatusWithKeyFrom(t *testing.T) {
 // TestLookupWithKeyFrom verifies that other gateways settle an unknown outcome whose key was in the body.
 func TestLookupWithKeyFrom(t *testing.T) {
 	for _, scope := range []string{"account", "route"} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			l := startLedger(t, &ledger{fail: func(string, string, int) string { return "after" }})
 			table, route := newHookedKeeper(), probing
 			route.Scope, route.KeyFrom = scope, []routes.KeySource{{"header:X-Event"}, {"body:/id"}}

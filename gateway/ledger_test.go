@@ -11,11 +11,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // ledger is a payment service with a database. It finds a charge only by its host, account, and key. Its responses
@@ -183,7 +183,7 @@ func TestLookupIsAboutTheAttempt(t *testing.T) {
 		// If lookups fail at first, those without the client's headers follow.
 		for _, closed := range []time.Duration{0, 40 * time.Second} {
 			t.Run(name+", lookups fail for "+closed.String(), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
 					l := startLedger(t, &ledger{hostOf: test.hostOf, fail: func(_, _ string, n int) string {
 						return append(test.failures, "", "", "")[n-1]
 					}})
@@ -228,7 +228,7 @@ func (k distantKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 // TestUnreachableService verifies that gateways that cannot reach the service do not prevent another gateway's lookups.
 func TestUnreachableService(t *testing.T) {
 	for _, later := range []time.Duration{0, 1700 * time.Millisecond, 4900 * time.Millisecond, 8100 * time.Millisecond} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			l := startLedger(t, &ledger{fail: func(string, string, int) string { return "after" }})
 			table := newHookedKeeper()
 			sender := startLedgerGateway(t, table, l, nil, nil)
@@ -259,7 +259,7 @@ func stateOf(t *testing.T, k onced.Keeper, tenant, key string) onced.State {
 // TestChangedProbeHeaders verifies that a gateway settles older operations after probe_headers was added or removed.
 func TestChangedProbeHeaders(t *testing.T) {
 	for _, headers := range [][2]map[string]string{{nil, {}}, {{}, nil}} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			l := startLedger(t, &ledger{fail: func(string, string, int) string { return "after" }})
 			l.closeLookups(20 * time.Second)
 			table := newHookedKeeper()
@@ -289,7 +289,7 @@ func (l hangingLookups) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // TestLookupsDoNotStarve verifies that new lookups that hang do not prevent an older one that would succeed.
 func TestLookupsDoNotStarve(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		l := &ledger{fail: func(string, string, int) string { return "after" }}
 		startLedgerBehind(t, l, hangingLookups{l})
 		table := newHookedKeeper()

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // paymentService is an upstream with a lookup. It does not find decoys, and does not count them as lookups.
@@ -229,7 +229,7 @@ func TestProbeAfterExpiredLease(t *testing.T) {
 // TestProbeFails verifies that the outcome remains unknown unless the response to the lookup is a valid 200
 // or 404.
 func TestProbeFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		with := func(line string) string { return strings.Replace(chargeFound, "Onced-Original-Status: 201", line, 1) }
 		l := startPaymentService(t)
 		l.setCharge(failed)
@@ -514,7 +514,7 @@ func TestProbeResponseTooLarge(t *testing.T) {
 // TestProbeWithShorterTimeout verifies that "not found" does not count while an attempt of another gateway may still be
 // running, even if the route has a shorter timeout here.
 func TestProbeWithShorterTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		l := startPaymentService(t)
 		l.setCharge(failed)
 		l.setLookUp(chargeNotFound)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // observeTest is a service behind two gateways whose route observes. It runs in virtual time.
@@ -51,7 +52,7 @@ func (o *observeTest) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func runObserveTest(t *testing.T, route Route, test func(*observeTest)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		route.Match, route.Mode = "POST /charge", "observe"
 		o, listener := &observeTest{t: t, route: route, keeper: newHookedKeeper()}, memnet.Listen()
 		service := &http.Server{Handler: o}

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -22,6 +21,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestForwardAndReplay(t *testing.T) {
@@ -117,7 +117,7 @@ func TestFailClosed(t *testing.T) {
 }
 
 func TestHoldAfterExpiredLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, respondWith(created))
 		gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
 		gw.keeper.hook(&gw.keeper.complete, unavailable)
@@ -185,7 +185,7 @@ func TestClientDisconnectsBeforeReserve(t *testing.T) {
 }
 
 func TestDrainGivesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, respondWith(created))
 		gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
 		gw.keeper.hook(&gw.keeper.complete, unavailable)
@@ -207,7 +207,7 @@ func TestDrainGivesUp(t *testing.T) {
 }
 
 func TestLeaseIsRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		renewed := make(chan struct{}, 100)
 		up := startUpstream(t, func(_ int, _ *http.Request, c net.Conn) bool {
 			for range 4 {
@@ -279,7 +279,7 @@ func TestResponseOfAnotherRequest(t *testing.T) {
 // TestLateReservation verifies that a reservation that arrives after its lease is confirmed before anything
 // is sent.
 func TestLateReservation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, respondWith(created))
 		gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Lease: "1s"})
 		gw.keeper.hook(&gw.keeper.reserve, func() error { time.Sleep(1200 * time.Millisecond); return nil })
@@ -297,7 +297,7 @@ func TestLateReservation(t *testing.T) {
 // TestLostReservation verifies that an attempt that was taken over stops renewing its lease, changes nothing,
 // and returns the response of the other attempt.
 func TestLostReservation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		gate := newGatedUpstream(t)
 		k := newHookedKeeper()
 		slow := startGateway(t, startUpstream(t, gate.script), Deps{Keeper: k}, Route{Match: "POST /charge", Lease: "3s", OnUnknown: "retry"})
@@ -374,7 +374,7 @@ func TestLostReservationIsNotReleased(t *testing.T) {
 
 // TestFailingRenewals verifies that failing renewals are logged, and repeated until one succeeds.
 func TestFailingRenewals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		gate := newGatedUpstream(t)
 		gw := startGateway(t, startUpstream(t, gate.script), Deps{}, Route{Match: "POST /charge", Lease: "1s"})
 		log := newLogBuffer()
@@ -400,7 +400,7 @@ func TestFailingRenewals(t *testing.T) {
 }
 
 func TestDrainRecordsOutcome(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
 		refused := make(chan struct{}, 100)
 		gw.keeper.hook(&gw.keeper.complete, func() error { refused <- struct{}{}; return unavailable() })
@@ -425,7 +425,7 @@ func TestDrainRecordsOutcome(t *testing.T) {
 // TestTenantLimitsAllowCompletion verifies that a tenant that exceeds its rate and its quota can still finish
 // its operations, whatever their outcome.
 func TestTenantLimitsAllowCompletion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		started, proceed := make(chan struct{}, 10), make(chan struct{})
 		ends := map[string]string{"done": created, "freed": "HTTP/1.1 429 No\r\nContent-Length: 2\r\n\r\nno", "unknown": failed}
 		up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
@@ -490,7 +490,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 // TestLeaseEndsWhileConnecting verifies that the gateway does not send a request if another attempt takes
 // over while it connects to the upstream.
 func TestLeaseEndsWhileConnecting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		for _, reuse := range []bool{false, true} {
 			k := newHookedKeeper()
 			up := startUpstream(t, respondWith(created))

@@ -12,11 +12,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/protect"
 )
 
@@ -140,7 +140,7 @@ func TestRetryTakesOver(t *testing.T) {
 // TestRefusedConnection verifies that the key is released if the upstream refuses the connection, in the
 // background if necessary.
 func TestRefusedConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, respondWith(created))
 		var refuse atomic.Bool
 		refuse.Store(true)
@@ -172,7 +172,7 @@ func TestRefusedConnection(t *testing.T) {
 }
 
 func TestConnectionTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, respondWith(created))
 		dial := func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }
 		gw := startGateway(t, up, Deps{Dial: dial}, Route{Match: "POST /charge", Timeout: "50ms"})

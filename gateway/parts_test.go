@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -208,7 +209,7 @@ func TestLookupOfPlainID(t *testing.T) {
 		{`"evt_1"`, true, onced.StateUnknown},
 		{`"evt 1"`, false, onced.StateUnknown}, // its key is a digest
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			store, listener, table := &eventStore{findsAll: tc.findsAll, credits: map[string]int{}}, memnet.Listen(), newHookedKeeper()
 			server := &http.Server{Handler: store}
 			go server.Serve(listener)

@@ -12,11 +12,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestUnprotectedRequests(t *testing.T) {
@@ -449,7 +449,7 @@ func TestSlowClients(t *testing.T) {
 func testInMemory(t *testing.T, upstream http.HandlerFunc, use func(t *testing.T, c *http.Client), routes ...Route) {
 	for _, name := range []string{"HTTP/1.1", "HTTP/2"} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				behind, before := memnet.Listen(), memnet.Listen()
 				service := &http.Server{Handler: upstream}
 				go service.Serve(behind)

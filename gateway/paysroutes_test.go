@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestPaysWithAFullURL(t *testing.T) {
@@ -38,7 +38,7 @@ func TestPaysWithAFullURL(t *testing.T) {
 }
 
 func TestPaysWithGET(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
 			if r.URL.Path == "/orders/9/pay" { // net/http would repeat this GET on a reused connection.
 				return false

@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // recordOf returns the record of the charge, as the second gateway sees it.
@@ -53,7 +53,7 @@ func TestUnknownOutcomeSettles(t *testing.T) {
 		{"the gateway dies, there is no charge", dies, notExecuted, onced.StateAbsent, 30 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				a := &adviceTest{fail: c.fail, lookUp: c.lookUp}
 				route := policy("probe")
 				route.Lease, route.Timeout, route.ProbeAfter = "15s", "10s", "20s"
@@ -77,7 +77,7 @@ func TestUnknownOutcomeSettles(t *testing.T) {
 // has died.
 func TestLookupCredentials(t *testing.T) {
 	for want, fail := range map[string]func(*adviceTest, http.ResponseWriter, *http.Request){"client": breaks, "gateway": dies} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			a := &adviceTest{fail: fail, credentials: "client", probeHeaders: map[string]string{"authorization": "gateway"}}
 			a.lookUp = func(w http.ResponseWriter, r *http.Request) {
 				if got := r.Header.Get("Authorization"); got != want || r.Header.Get(onced.KeyHeader) != "k" {
@@ -94,7 +94,7 @@ func TestLookupCredentials(t *testing.T) {
 // TestExpiredCredentials verifies that the gateway of the client also uses probe_headers if the client's credentials have
 // expired.
 func TestExpiredCredentials(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		a := &adviceTest{fail: breaks, credentials: "expired", probeHeaders: map[string]string{"authorization": "gateway"}}
 		a.lookUp = func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") == "expired" {
@@ -113,7 +113,7 @@ func TestExpiredCredentials(t *testing.T) {
 // TestRefusedSettlement verifies that the resolver tries again if the cluster refuses to record an outcome, for example
 // because it does not know a new token of the gateway yet.
 func TestRefusedSettlement(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		a := &adviceTest{fail: breaks, lookUp: found}
 		defer a.start(t, policy("probe"))()
 		a.send()
@@ -137,7 +137,7 @@ func TestWrongClock(t *testing.T) {
 		for _, onUnknown := range []string{"probe", "hold"} {
 			for name, fail := range map[string]func(*adviceTest, http.ResponseWriter, *http.Request){"breaks": breaks, "dies": dies} {
 				t.Run(onUnknown+"/"+name+"/"+ahead.String(), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) {
+					testenv.InVirtualTime(t, func(t *testing.T) {
 						a := &adviceTest{fail: fail, lookUp: func(http.ResponseWriter, *http.Request) {}}
 						defer a.start(t, policy(onUnknown))()
 						a.gateways[1].Keeper.(*hookedKeeper).clockAhead.Store(ahead.Milliseconds())
@@ -161,7 +161,7 @@ func TestWrongClock(t *testing.T) {
 
 // TestFailingLookupsEnd verifies that lookups become rare, and end after a day.
 func TestFailingLookupsEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var lookUps atomic.Int32
 		a := &adviceTest{fail: breaks}
 		a.lookUp = func(w http.ResponseWriter, _ *http.Request) {
@@ -189,7 +189,7 @@ func TestFailingLookupsEnd(t *testing.T) {
 // TestLookupOfAnotherAttempt verifies that the headers and the path of one request are never used to settle another one,
 // which may have reused the key after an operator released it.
 func TestLookupOfAnotherAttempt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		a := &adviceTest{fail: breaks, path: "/accounts/7/charge"}
 		var lookUps atomic.Int32
 		a.lookUp = func(w http.ResponseWriter, r *http.Request) {
@@ -218,7 +218,7 @@ func TestLookupOfAnotherAttempt(t *testing.T) {
 
 // TestLookupsDoNotQueue verifies that an outcome is settled quickly even if the lookups of many others hang.
 func TestLookupsDoNotQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		a := &adviceTest{fail: breaks}
 		var hanging, most atomic.Int32
 		a.lookUp = func(_ http.ResponseWriter, r *http.Request) {
@@ -253,7 +253,7 @@ func TestLookupsDoNotQueue(t *testing.T) {
 func TestOneGatewayLooksUp(t *testing.T) {
 	lookUps := func(gateways int) int32 {
 		var n atomic.Int32
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			a := &adviceTest{fail: dies, more: gateways - 1}
 			a.lookUp = func(w http.ResponseWriter, _ *http.Request) {
 				n.Add(1)
@@ -284,7 +284,7 @@ func (k *slowList) List(context.Context, onced.ListRequest) (onced.ListResult, e
 
 // TestSlowSearch verifies that the search for unknown operations does not keep a slow cluster busy.
 func TestSlowSearch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		keeper := &slowList{hookedKeeper: newHookedKeeper()}
 		g, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{policy("probe")}}, Deps{Keeper: keeper})
 		if err != nil {

@@ -16,12 +16,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/lab/seeds"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestSimulation runs a payment service, three gateways, and their clients in virtual time. Gateways crash and lose
@@ -44,7 +44,7 @@ func TestSimulation(t *testing.T) {
 			break
 		}
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runSimulation(t, uint64(seed)) })
+			testenv.InVirtualTime(t, func(t *testing.T) { runSimulation(t, uint64(seed)) })
 		})
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -25,6 +24,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestLargeResponse verifies that the outcome of a large response is recorded before the client receives the
@@ -84,7 +84,7 @@ func TestTruncatedLargeResponse(t *testing.T) {
 // TestUnrecordedLargeResponse verifies that the client does not receive a complete response if its outcome
 // cannot be recorded.
 func TestUnrecordedLargeResponse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up := startUpstream(t, respondWith("HTTP/1.1 200 OK\r\nContent-Length: 9000\r\n\r\n"+strings.Repeat("x", 9000)))
 		gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge", MaxResponse: "1KiB"})
 		gw.keeper.hook(&gw.keeper.complete, unavailable)
@@ -588,7 +588,7 @@ func TestBlobChangesDuringReplay(t *testing.T) {
 }
 
 func TestSlowBlobRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		up, m := startUpstream(t, respondWith(largeResponse("length", randomBody(2000)))), &countingMeter{}
 		gw, _ := startBlobGateway(t, up, m, "")
 		gw.send(charge("k", "x")).expect(t, 201, "")

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/metrics"
 )
 
@@ -218,7 +219,7 @@ func TestBatchRunsConcurrently(t *testing.T) {
 
 // TestBatchKeyLimits verifies that reserves that do not finish cannot block holders' calls.
 func TestBatchKeyLimits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		mem := fsmtest.NewKeeper(func() onced.Instant { return at })
 		held, err := mem.Reserve(t.Context(), onced.ReserveRequest{ID: plainID})
 		if err != nil {

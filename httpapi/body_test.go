@@ -8,12 +8,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestLargeBodiesTakeTurns verifies that a large body waits while another one is decoded, and that a small one does not.
 func TestLargeBodiesTakeTurns(t *testing.T) {
 	for _, path := range []string{"/v1/batch", "/v1/keys/k/complete", "/v1/keys/k/resolve", "/v1/keys/k/answer"} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			k := fsmtest.NewKeeper(func() onced.Instant { return at })
 			a := &api{Config: config(k).withDefaults(), decoding: make(chan struct{}, 1)}
 			handler, responses := a.handler(), make(chan string, 2)

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // changing is a Cluster whose term grows with each call of Status.
@@ -154,7 +154,7 @@ func TestRevokedStream(t *testing.T) {
 
 // TestStreamsEndAtShutdown verifies that streams do not delay the shutdown of a server.
 func TestStreamsEndAtShutdown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		l := &wires{conns: make(chan net.Conn), closed: make(chan struct{})}
 		cfg := config(&scripted{})
 		cfg.Cluster = &changing{}

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // life is an API with the real state machine and a manual clock.
@@ -139,7 +139,7 @@ func TestConcurrentReserves(t *testing.T) {
 func TestWait(t *testing.T) {
 	for _, request := range []string{post("/v1/keys/k/reserve", `{"fingerprint":"","wait":"20s"}`), "GET /v1/keys/k?wait=20s HTTP/1.1\r\nHost: localhost\r\n\r\n"} {
 		// The Keeper has a channel, so it must be created inside the bubble.
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			serveIn(t, config(fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })), func(t *testing.T, l *wires) {
 				first, second := l.dial(), l.dial()
 				r := bufio.NewReader(first)

@@ -9,10 +9,10 @@ import (
 	"runtime/trace"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func profiled() Config {
@@ -69,7 +69,7 @@ func TestSecondRecordingIsRefused(t *testing.T) {
 // TestRecordingEndsEarly verifies that a recording neither outlives its client nor delays a shutdown.
 func TestRecordingEndsEarly(t *testing.T) {
 	for _, name := range []string{"client", "shutdown"} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			if name == "shutdown" {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // wires is a listener whose connections are pipes, so that a server can run in virtual time.
@@ -43,7 +44,7 @@ func (l *wires) dial() net.Conn {
 // serve runs a test with a server in virtual time.
 func serve(t *testing.T, cfg Config, test func(t *testing.T, l *wires)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { serveIn(t, cfg, test) })
+	testenv.InVirtualTime(t, func(t *testing.T) { serveIn(t, cfg, test) })
 }
 
 // serveIn is like serve, inside a synctest bubble.

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // together runs n functions that wait for each other.
@@ -24,7 +26,7 @@ func together(w *workers, n int) {
 
 // TestWorkers also verifies that all goroutines end, because synctest fails otherwise.
 func TestWorkers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var w workers
 		wantIdle := func(when string, want int) {
 			t.Helper()

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
@@ -18,6 +17,7 @@ import (
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/protect"
 )
 
@@ -63,7 +63,7 @@ var adapters = map[string]adapter{
 func forEachAdapter(t *testing.T, lease time.Duration, test func(t *testing.T, w *world)) {
 	for name, adapter := range adapters {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				w := &world{adapter: adapter, keeper: &keeper{Keeper: fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })}}
 				w.handler = adapter(t, w.keeper, lease, w)
 				test(t, w)

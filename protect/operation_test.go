@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // slowKeeper delays the result of each reserve, and the arrival of the first renewal.
@@ -40,7 +40,7 @@ func TestExpiredLeaseDoesNotStart(t *testing.T) {
 		lease time.Duration
 		want  Step
 	}{{3 * time.Second, Release}, {5 * time.Second, Run}} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			keeper := fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })
 			o := Operation{
 				Keeper: &slowKeeper{Keeper: keeper, delay: 2 * time.Second}, Timeout: 10 * time.Second, Log: slog.New(slog.DiscardHandler),
@@ -93,7 +93,7 @@ func TestStaleReserve(t *testing.T) {
 
 // TestLongDescriptions verifies that the Keeper accepts the description of any request, and any reason.
 func TestLongDescriptions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		long := strings.Repeat("é", 2000) + "\xff"
 		keeper := fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })
 		o := Operation{

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func refusedTexts(s *Server) (texts []string) {
@@ -81,7 +81,7 @@ func TestRefusals(t *testing.T) {
 
 // TestRefusalsAreBounded sends a new name each second, while an application keeps sending the same command.
 func TestRefusalsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		server := NewServer(Config{})
 		lines := map[bool]int{} // by whether they are about the application
 		for i := range 3600 {

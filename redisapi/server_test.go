@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // recorder records the requests to an onced.Values. It can delay writes or let them fail.
@@ -263,7 +264,7 @@ func TestSlowClients(t *testing.T) {
 		"anonymous": {Config{AuthRequired: true}, encode("PING"), "-NOAUTH Authentication required.\r\n", readTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				server := NewServer(tc.config)
 				client, accepted := net.Pipe()
 				server.start(accepted)
@@ -296,7 +297,7 @@ func TestSlowClients(t *testing.T) {
 
 // TestClientThatDoesNotRead verifies that a client cannot make the server keep its replies forever.
 func TestClientThatDoesNotRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		server := NewServer(Config{})
 		client, accepted := net.Pipe()
 		server.start(accepted)

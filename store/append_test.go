@@ -11,12 +11,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/onced/onced/lab/faultfs"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // duringSync appends the entries 3 and 4, and calls f after they are written. Their sync lasts until it gets its result
 // from end. touched counts the changes to the disk after that sync has begun.
 func duringSync(t *testing.T, fatal func(error), f func(l *testLog, touched *atomic.Int32, end func(error) error)) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var written, syncing atomic.Bool
 		var touched atomic.Int32
 		result, appended := make(chan error), make(chan error)

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -401,7 +400,7 @@ func TestNoWritesAfterError(t *testing.T) {
 }
 
 func TestStalledWriteIsFatal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var dead fatalErrors
 		g := newGuard(10*time.Second, dead.fatal)
 		stall := func(d time.Duration) error {

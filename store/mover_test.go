@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestMover(t *testing.T) {
@@ -26,7 +27,7 @@ func TestMover(t *testing.T) {
 		{"rows that are due", 30, 100, 2 * now, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				table, random := mustOpenMem(t, vfs.NewMem()).Table(), rand.NewChaCha8([32]byte{3})
 				written := map[onced.ID]string{}
 				for flush := range uint64(flushes) {

@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"io"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // machine is a minimal state machine on a Table. Each entry has the key of a completed record.
@@ -119,7 +120,7 @@ func (n *node) lead(t *testing.T) {
 // TestUnderRaft runs Raft with snapshots and restarts, and adds a second member that needs a snapshot.
 func TestUnderRaft(t *testing.T) {
 	// In virtual time, a busy machine does not make the leader lose its lease.
-	synctest.Test(t, testUnderRaft)
+	testenv.InVirtualTime(t, testUnderRaft)
 }
 
 func testUnderRaft(t *testing.T) {

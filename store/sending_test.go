@@ -2,8 +2,9 @@ package store
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestSending verifies that Sending returns true during a transfer, and for as long after it.
@@ -31,7 +32,7 @@ func TestSending(t *testing.T) {
 		t.Error("a transfer is open after the stream was closed")
 	}
 
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var s transfers
 		expect := func(want bool) {
 			t.Helper()

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -95,18 +94,13 @@ func reopenStable(t *testing.T, path string) (*StableStore, error) {
 	return s, s.open(path)
 }
 
-func hasRaceDetector() bool {
-	info, ok := debug.ReadBuildInfo()
-	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
-}
-
 var votes = map[string]string{currentTermKey: "\x00\x00\x00\x00\x00\x00\x00\x07", voteTermKey: "\x00\x00\x00\x00\x00\x00\x00\x07", voteCandidate: "n2"}
 
 // TestChangedVoteIsRefused changes one bit of each byte that is in use. The file must be refused or have the same
 // term and vote.
 func TestChangedVoteIsRefused(t *testing.T) {
 	t.Parallel()
-	if hasRaceDetector() {
+	if testenv.HasRaceDetector() {
 		testenv.NotInThisRun(t, "the race detector ends the process when bbolt reads a damaged page")
 	}
 	path, raw := newVote(t)

@@ -12,11 +12,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // backend is a node behind an address.
@@ -95,7 +95,7 @@ func TestClusters(t *testing.T) {
 			Cluster string
 		}
 	}) {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			a := &addresses{file: file}
 			cfg := client.Config{Transport: a, ClusterID: file.IDs[c.ClusterID]}
 			for i := range c.Steps[0].Nodes {

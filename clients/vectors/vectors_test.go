@@ -13,11 +13,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // vectors is the content of a file.
@@ -136,7 +136,7 @@ func TestAdvice(t *testing.T) {
 		Repeat      bool
 		RetryAfter  time.Duration `json:"retry_after"` // in seconds
 	}) {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			var sent []time.Time
 			transport := roundTripper(func(*http.Request) (*http.Response, error) {
 				sent = append(sent, time.Now())

@@ -5,12 +5,12 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
 )
 
@@ -29,7 +29,7 @@ func TestCreateWithCrash(t *testing.T) {
 				for _, before := range []bool{false, true} {
 					name := fmt.Sprintf("%s,%v,step%d,before=%t", strings.Join(order, ""), gap, crashAt, before)
 					t.Run(name, func(t *testing.T) {
-						synctest.Test(t, func(t *testing.T) { createWithCrash(t, order, gap, crashAt, before) })
+						testenv.InVirtualTime(t, func(t *testing.T) { createWithCrash(t, order, gap, crashAt, before) })
 					})
 				}
 			}
@@ -65,7 +65,7 @@ func TestCreateWithLostDirectory(t *testing.T) {
 	for _, order := range startOrders {
 		for crashAt := 1; crashAt <= 5; crashAt++ {
 			t.Run(fmt.Sprintf("%s,step%d", strings.Join(order, ""), crashAt), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
 					w := newWorld(t, "n1", "n2", "n3")
 					defer w.close()
 					w.crashAt, w.crashWipes = crashAt, true
@@ -93,7 +93,7 @@ func TestCreateWithRandomFaults(t *testing.T) {
 	created := 0
 	for seed := range uint64(150) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				rnd := rand.New(rand.NewPCG(seed, 1))
 				w := newWorld(t, "n1", "n2", "n3")
 				defer w.close()
@@ -142,7 +142,7 @@ func randomFault(rnd *rand.Rand) memnet.Fault {
 
 // TestLateInvitation delivers an invitation after the invited node has lost its data directory.
 func TestLateInvitation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		defer w.close()
 		w.startAll()
@@ -167,7 +167,7 @@ func TestLateInvitation(t *testing.T) {
 func TestWipedNodeIsRefused(t *testing.T) {
 	for _, name := range []string{"n1", "n2", "n3"} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				w := newWorld(t, "n1", "n2", "n3")
 				defer w.close()
 				w.startAll()
@@ -192,7 +192,7 @@ func TestWipedNodeIsRefused(t *testing.T) {
 
 // TestRestart restarts one node alone. It must not wait for the others.
 func TestRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		defer w.close()
 		w.startAll()
@@ -216,7 +216,7 @@ func TestRestart(t *testing.T) {
 // TestWaitingIsLogged checks that nodes log which peer is missing, and that they continue as soon
 // as it starts.
 func TestWaitingIsLogged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		defer w.close()
 		w.nodes["n1"].start()

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
 )
 
@@ -97,7 +97,7 @@ func TestJoin(t *testing.T) {
 		}, "does not accept this node: n4 is a voter", 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				w, n4, l := newCluster(t)
 				defer w.close()
 				defer n4.kill()
@@ -122,7 +122,7 @@ func TestJoin(t *testing.T) {
 // identity.
 func TestJoinWithCrash(t *testing.T) {
 	for _, before := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			w, n4, l := newCluster(t)
 			defer w.close()
 			_, _, writes := w.counts()
@@ -142,7 +142,7 @@ func TestJoinWithCrash(t *testing.T) {
 }
 
 func TestJoinWaitsForCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		defer w.close()
 		n4 := w.addJoiner("n4", "n2:1")
@@ -160,7 +160,7 @@ func TestJoinWaitsForCluster(t *testing.T) {
 
 // TestJoinRequestIsVerified sends requests for nodes that are not what and where the request says.
 func TestJoinRequestIsVerified(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w, n4, l := newCluster(t)
 		defer w.close()
 		n4.start()

@@ -5,14 +5,15 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestDifferentPeers starts nodes with different lists. Each of them must say which lists differ.
 func TestDifferentPeers(t *testing.T) {
 	for _, order := range startOrders {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			w := newWorld(t, "n1", "n2", "n3")
 			defer w.close()
 			w.nodes["n2"].peers = []Peer{threePeers[0], threePeers[1], {"n3", "typo:1"}}
@@ -37,7 +38,7 @@ func TestDifferentPeers(t *testing.T) {
 // TestDifferentPeersOfStoppedNode checks that a node notices the different list of a peer that has
 // stopped since it sent its Hello.
 func TestDifferentPeersOfStoppedNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
 		defer w.close()
 		n1, n2 := w.nodes["n1"], w.nodes["n2"]
@@ -56,7 +57,7 @@ func TestDifferentPeersOfStoppedNode(t *testing.T) {
 
 // TestPeerInAnotherCluster starts a node with a peer that has created a cluster of its own.
 func TestPeerInAnotherCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		defer w.close()
 		n1, n2 := w.nodes["n1"], w.nodes["n2"]
@@ -83,7 +84,7 @@ func TestCheckPeers(t *testing.T) {
 		{"two in another cluster", []string{"n2", "n3"}, true, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				w := newWorld(t, "n1", "n2", "n3")
 				defer w.close()
 				w.startAll()

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestReceiver sends a copy that stalls, and other messages in the meantime.
 func TestReceiver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r, toRaft := NewReceiver(t.Context()), make(chan raft.RPC)
 		go func() { // like Raft's main loop
 			for rpc := range toRaft {

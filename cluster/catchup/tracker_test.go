@@ -6,12 +6,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
 )
 
@@ -106,7 +106,7 @@ func (b breaking) InstallSnapshot(_ raft.ServerID, _ raft.ServerAddress, _ *raft
 // TestPauses repeats a copy that always fails.
 func TestPauses(t *testing.T) {
 	cfg, _ := configWithLog(t)
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		copies, stuck := 0, false
 		cfg.Stuck = func() bool { return stuck }
 		transport := NewTracker(t.Context(), cfg).Transport(breaking{copies: &copies})

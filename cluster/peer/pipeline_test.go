@@ -2,10 +2,11 @@ package peer
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // recorder is a pipeline that records the messages.
@@ -22,7 +23,7 @@ func (r *recorder) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.Append
 // TestPipelineSkipsRepetitions checks that entries and new commit indexes are sent immediately, but
 // the same commit index only once in repeatEvery.
 func TestPipelineSkipsRepetitions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r := &recorder{}
 		p := &pipeline{AppendPipeline: r, maxWait: time.Minute}
 		send := func(commit uint64, entries ...*raft.Log) {

@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // callerResult is what one caller got for a reserve.
@@ -29,7 +29,7 @@ func TestRandomFaults(t *testing.T) {
 	}
 	kinds := map[string]int{}
 	for seed := range seeds {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			s := newSim(t, 3, func(c *Config) { c.MaxEntries, c.MaxFrames, c.MaxBatch = 2, 2, 3 })
 			defer s.close()
 			s.rng = rand.New(rand.NewPCG(seed, 7))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // newFrame encodes a frame with the generated code.
@@ -91,7 +92,7 @@ func TestEncoding(t *testing.T) {
 }
 
 func TestReceiveChecksTerm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 2, nil)
 		defer s.close()
 		s.elect(0)
@@ -128,7 +129,7 @@ func TestReceiveChecksTerm(t *testing.T) {
 // TestInvalidFrames checks that no command of an invalid frame reaches the log, where it would stop
 // every node.
 func TestInvalidFrames(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
 		defer s.close()
 		s.elect(0)
@@ -154,7 +155,7 @@ func TestInvalidFrames(t *testing.T) {
 // TestForwardedOnce checks that a node never forwards the commands of a frame. If it is no longer
 // the leader, it refuses them.
 func TestForwardedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 3, func(c *Config) { c.MaxEntries, c.MaxFrames, c.MaxBatch = 1, 1, 1 })
 		defer s.close()
 		s.elect(0)
@@ -189,7 +190,7 @@ func TestForwardedOnce(t *testing.T) {
 }
 
 func TestReplyStatus(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, func(c *Config) { c.MaxEntries, c.ReserveLimit = 1, QueueLimit{Commands: 1, Bytes: 1 << 20} })
 		defer s.close()
 		s.elect(0)
@@ -219,7 +220,7 @@ func TestReplyStatus(t *testing.T) {
 // TestSenderDisconnects checks that the queued commands of a frame are removed when its sender
 // disconnects.
 func TestSenderDisconnects(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, func(c *Config) { c.MaxEntries = 1 })
 		defer s.close()
 		s.elect(0)
@@ -242,7 +243,7 @@ func TestSenderDisconnects(t *testing.T) {
 // TestLargeReply checks that results beyond MaxReplyBytes are reported as unknown, and that they
 // arrive after a repetition.
 func TestLargeReply(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 2, func(c *Config) { c.MaxReplyBytes = 3000 })
 		defer s.close()
 		s.elect(0)
@@ -272,7 +273,7 @@ func TestLargeReply(t *testing.T) {
 }
 
 func TestForwardFaults(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 2, nil)
 		defer s.close()
 		s.elect(1)
@@ -300,7 +301,7 @@ func TestForwardFaults(t *testing.T) {
 
 // TestForwardToFollower forwards to a node that is not the leader, without and with a known time.
 func TestForwardToFollower(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 2, nil)
 		defer s.close()
 		frames := 0
@@ -322,7 +323,7 @@ func TestForwardToFollower(t *testing.T) {
 // TestNewLeaderEndsFrames checks that callers do not wait for a leader that hangs after another one
 // was elected.
 func TestNewLeaderEndsFrames(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 3, nil)
 		defer s.close()
 		s.elect(1)
@@ -352,7 +353,7 @@ func TestDelayedFrame(t *testing.T) {
 		{"later than RequestTimeout", 11 * time.Second, time.Hour, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				s := newSim(t, 2, nil)
 				defer s.close()
 				s.elect(1)
@@ -418,7 +419,7 @@ func TestLeaderTime(t *testing.T) {
 
 // TestLeaderTimeTooEarly checks that a refusal corrects a lower bound that is far too early.
 func TestLeaderTimeTooEarly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 2, nil)
 		defer s.close()
 		s.elect(1)

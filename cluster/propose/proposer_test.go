@@ -12,13 +12,14 @@ import (
 
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestSingleCaller checks that a single caller does not wait for a batch to fill, neither on the
 // leader nor on a follower.
 func TestSingleCaller(t *testing.T) {
 	for leader := range 2 {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			s := newSim(t, 2, nil)
 			defer s.close()
 			s.elect(leader)
@@ -50,7 +51,7 @@ func TestBatches(t *testing.T) {
 		{"large command in a frame", 1, []*command.Command{reserve("a", "a"), complete("b", 1, 5000), reserve("c", "c")}, []int{1, 1, 1}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				s := newSim(t, 2, func(c *Config) { c.MaxEntries, c.MaxFrames, c.MaxBatch, c.MaxBatchBytes = 1, 1, 4, 1000 })
 				defer s.close()
 				s.elect(tc.leader)
@@ -102,7 +103,7 @@ func TestPartialBatches(t *testing.T) {
 		{"frames", 1, func(n *node) *atomic.Int32 { return &n.frames }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				s := newSim(t, 2, func(c *Config) { c.MaxBatch = 4 })
 				defer s.close()
 				s.elect(tc.leader)
@@ -141,7 +142,7 @@ func TestPartialBatches(t *testing.T) {
 // TestSecondEntry checks that the commands that arrive during a sync share one entry, which does not wait for the result
 // of the first.
 func TestSecondEntry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
 		defer s.close()
 		s.syncTime = 10 * time.Millisecond
@@ -170,7 +171,7 @@ func TestSecondEntry(t *testing.T) {
 // TestSmallBatchAfterLargeOne checks that a single command waits only for the sync of the entry
 // before its own.
 func TestSmallBatchAfterLargeOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
 		defer s.close()
 		s.syncTime, s.commitDelay = 1500*time.Microsecond, 2*time.Millisecond
@@ -204,7 +205,7 @@ func TestLogResults(t *testing.T) {
 		{"too late", fixedLog{results: &command.Results{Results: []*command.Result{{Outcome: uint32(fsm.OutcomeLate)}}}}, "not applied"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				s := newSim(t, 1, func(c *Config) { c.Log = tc.log })
 				defer s.close()
 				s.elect(0)
@@ -224,7 +225,7 @@ func TestLogResults(t *testing.T) {
 // TestCallerGivesUp ends the contexts of callers whose commands are in flight, queued, and not
 // proposed yet.
 func TestCallerGivesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, func(c *Config) { c.MaxEntries = 1 })
 		defer s.close()
 		s.elect(0)
@@ -257,7 +258,7 @@ func TestCallerGivesUp(t *testing.T) {
 }
 
 func TestClose(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 2, func(c *Config) { c.MaxEntries, c.MaxFrames = 1, 1 })
 		s.elect(0)
 		s.pause()
@@ -293,7 +294,7 @@ func TestClose(t *testing.T) {
 }
 
 func TestNoLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
 		defer s.close()
 		if _, err := s.nodes[0].Do(t.Context(), reserve("k", "o")); !errors.Is(err, ErrNoLeader) {
@@ -308,7 +309,7 @@ func TestNoLeader(t *testing.T) {
 }
 
 func TestInvalidCommands(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
 		defer s.close()
 		s.elect(0)
@@ -327,7 +328,7 @@ func TestInvalidCommands(t *testing.T) {
 // TestOverload floods the queue with reserves. They are refused, but a holder's command is not.
 func TestOverload(t *testing.T) {
 	for leader := range 2 {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			s := newSim(t, 2, func(c *Config) {
 				c.MaxEntries, c.MaxFrames, c.MaxBatch = 1, 1, 1
 				c.ReserveLimit = QueueLimit{Commands: 3, Bytes: 1 << 20}
@@ -416,7 +417,7 @@ func TestQueueLimits(t *testing.T) {
 // entry costs a sync, a message to each follower, and a write to each table, regardless of its
 // size.
 func TestEntriesUnderLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := newSim(t, 3, nil)
 		defer s.close()
 		s.syncTime, s.commitDelay = 1500*time.Microsecond, 2*time.Millisecond

@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/watchable"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestSubmitDuringFaults checks that Submit gets the reservation despite a temporary fault.
@@ -48,7 +49,7 @@ func TestSubmitDuringFaults(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			for range 10 { // with different random numbers
-				synctest.Test(t, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
 					s := newSim(t, 3, nil)
 					defer s.close()
 					s.elect(1)
@@ -87,7 +88,7 @@ func TestGiveUp(t *testing.T) {
 		{"arrives hours later", fault{delay: 3 * time.Hour}, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				s := newSim(t, 2, nil)
 				defer s.close()
 				s.elect(1)
@@ -189,7 +190,7 @@ func TestSubmit(t *testing.T) {
 		{"unknown, invalid", []error{ErrUnknown, ErrBadCommand}, 0, GeneratedOwner, "invalid", false, true, time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				d := &fakeDoer{errs: tc.errs, outcome: tc.outcome}
 				r := newRetrier(d, nil)
 				defer r.Close()
@@ -236,7 +237,7 @@ func TestSubmit(t *testing.T) {
 
 // TestOverloadedHolder checks that Submit repeats a holder's command if the queue is full.
 func TestOverloadedHolder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r := newRetrier(&fakeDoer{errs: []error{ErrOverloaded, ErrOverloaded, ErrOverloaded, nil}, outcome: fsm.OutcomeDone}, nil)
 		defer r.Close()
 		if _, err := r.Submit(withTimeout(t, 10*time.Second), complete("k", 1, 1), CallerOwner); err != nil {
@@ -248,7 +249,7 @@ func TestOverloadedHolder(t *testing.T) {
 // TestBackoff checks the pauses between the attempts. A new leader ends a pause. It refuses commands
 // until it is ready, so the next pause is short.
 func TestBackoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		d := &fakeDoer{errs: []error{ErrNoLeader}}
 		r := newRetrier(d, nil)
 		defer r.Close()
@@ -288,7 +289,7 @@ func (d blockedDoer) Do(ctx context.Context, cmd *command.Command) (Result, erro
 }
 
 func TestMaxCancelsAndDrain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var log bytes.Buffer
 		d := blockedDoer{make(chan struct{})}
 		r := newRetrier(d, func(c *RetrierConfig) { c.MaxCancels, c.Logger = 2, slog.New(slog.NewTextHandler(&log, nil)) })
@@ -315,7 +316,7 @@ func TestMaxCancelsAndDrain(t *testing.T) {
 }
 
 func TestCloseWithPendingCancels(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var log bytes.Buffer
 		r := newRetrier(blockedDoer{nil}, func(c *RetrierConfig) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		for range 3 {

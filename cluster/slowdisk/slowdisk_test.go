@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/cluster/slowdisk"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -32,7 +33,7 @@ func TestMeter(t *testing.T) {
 		"two fast writes since":      {[]time.Duration{time.Second, ms, ms}, true},
 		"three fast writes since":    {[]time.Duration{time.Second, ms, ms, ms}, false},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			m := slowdisk.NewMeter(limit)
 			for _, d := range c.writes {
 				m.Time(func() error { time.Sleep(d); return nil })
@@ -45,7 +46,7 @@ func TestMeter(t *testing.T) {
 }
 
 func TestMeterSeesAStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		m, end := slowdisk.NewMeter(limit), make(chan error)
 		go m.Time(func() error { return <-end })
 		time.Sleep(600 * ms)

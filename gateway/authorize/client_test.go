@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // service refuses calls without an Authorization header, and passes the others to handle.
@@ -43,7 +45,7 @@ func bearer(token string) Caller {
 }
 
 func TestGrantCountsFromStartOfCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var revoked atomic.Bool
 		s := &service{handle: func(w http.ResponseWriter, _ *http.Request) {
 			if revoked.Load() {
@@ -100,7 +102,7 @@ func TestCacheTellsCallsApart(t *testing.T) {
 }
 
 func TestLimits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		s := &service{handle: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}
 		c := newClient(s)
 		var group sync.WaitGroup

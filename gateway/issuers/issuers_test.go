@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const lifetime = 24 * time.Hour
@@ -35,7 +35,7 @@ func places(t *testing.T, r *Registry, k onced.Keeper, issuer string) []string {
 }
 
 func TestOneIssuerNeitherWaitsNorCallsTheCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r, start := New("pay", "sub"), time.Now()
 		places(t, r, newKeeper(), "a")
 		if !r.Alone(use("a")) || time.Since(start) > 0 {
@@ -45,7 +45,7 @@ func TestOneIssuerNeitherWaitsNorCallsTheCluster(t *testing.T) {
 }
 
 func TestNewIssuerWaitsUntilAllGatewaysKnowIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		k, first, second := newKeeper(), New("pay", "sub"), New("pay", "sub")
 		for n := range maxNamed + 1 {
 			places(t, first, k, "0")
@@ -60,7 +60,7 @@ func TestNewIssuerWaitsUntilAllGatewaysKnowIt(t *testing.T) {
 }
 
 func TestNotesOutliveTheirKeysAndThenExpire(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		for days := range 6 {
 			k, r := newKeeper(), New("pay", "sub")
 			for range 24*days + 1 {
@@ -83,7 +83,7 @@ func TestNotesOutliveTheirKeysAndThenExpire(t *testing.T) {
 }
 
 func TestManyIssuersHaveFewNotes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		k, r := newKeeper(), New("pay", "sub")
 		for n := range 50 {
 			u := use(fmt.Sprint(n))

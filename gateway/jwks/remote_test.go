@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // set returns a JWKS with a key for each ID.
@@ -44,7 +46,7 @@ type provider struct {
 
 // follow runs a test with a Remote that follows a provider. The test fails if a goroutine remains.
 func follow(t *testing.T, document string, test func(t *testing.T, p *provider)) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		p, c := &provider{t: t, document: document}, newClient()
 		c.http.Transport = p
 		var err error

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // lockedText collects what a timer's goroutine writes.
@@ -32,7 +33,7 @@ func (l *lockedText) String() string {
 
 // TestFlood verifies that refusals are limited and counted, and that they do not displace other lines.
 func TestFlood(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var out lockedText
 		l := New(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelError})))
 		want := func(count int, text string) {

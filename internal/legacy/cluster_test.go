@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -16,6 +15,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
 )
 
@@ -59,7 +59,7 @@ func TestMigratedCluster(t *testing.T) {
 				dirs = append(dirs, oldDir(t, name))
 				check(t, migrate(dirs[len(dirs)-1], store.MigrateOptions{}))
 			}
-			synctest.Test(t, func(t *testing.T) { runCluster(t, order, dirs, time.UnixMilli(want.Meta().Clock)) })
+			testenv.InVirtualTime(t, func(t *testing.T) { runCluster(t, order, dirs, time.UnixMilli(want.Meta().Clock)) })
 			histories := map[uint64]bool{}
 			for _, dir := range dirs {
 				histories[checkRecords(t, dir, want)] = true

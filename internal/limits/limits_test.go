@@ -6,11 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func reserve(k onced.Keeper, tenant, key string) (onced.Token, error) {
@@ -118,7 +118,7 @@ func TestMemoryIsBounded(t *testing.T) {
 // TestOnlyReservesAreLimited floods a keeper with reserves. Holders of the same tenant can still make all of their
 // calls, and other tenants can still reserve.
 func TestOnlyReservesAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		k := Keeper(fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) }), Config{Rate: 100, Burst: 100})
 		ctx := context.Background()
 		var tokens [60]onced.Token

@@ -3,12 +3,13 @@ package progress
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestLines(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var b strings.Builder
 		p := New(&b)
 		p.Begin("With onced", "requests")

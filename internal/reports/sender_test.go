@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // lossyNode stores all reports, but can lose its responses.
@@ -29,7 +29,7 @@ func (n *lossyNode) Report(ctx context.Context, r onced.Report) error {
 }
 
 func TestSenderSendsEachCountOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		const routes = 150
 		var gateway Store
 		var node lossyNode

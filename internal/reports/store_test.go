@@ -3,14 +3,14 @@ package reports
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestStoreKeeps24Hours(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var s Store
 		report := func(n uint64) {
 			_ = s.Report(t.Context(), onced.Report{
@@ -58,7 +58,7 @@ func TestStoreIsBounded(t *testing.T) {
 }
 
 func TestFailedReloadEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
 		recovery := time.Now().Add(time.Hour)
 		go (&Sender{To: &node, Totals: new(Store).Totals, FailedReload: func() string {
@@ -76,7 +76,7 @@ func TestFailedReloadEnds(t *testing.T) {
 }
 
 func TestWarningLastsWhileItIsRepeated(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
 		for i := range 2 * maxWarnings {
 			_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: "pattern", Subject: fmt.Sprint(i)}}})
@@ -94,7 +94,7 @@ func TestWarningLastsWhileItIsRepeated(t *testing.T) {
 }
 
 func TestWarningOfALostResultLastsADay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
 		for i := range maxWarnings {
 			_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: LostResult, Subject: fmt.Sprint(i)}}})

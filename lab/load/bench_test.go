@@ -6,12 +6,12 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // slow is a Keeper whose calls take a millisecond of virtual time.
@@ -58,7 +58,7 @@ func TestModes(t *testing.T) {
 		pairs, replays uint64
 	}{{Pairs, 2000, 0}, {Replays, 0, 4000}, {Mixed, 1333, 1333}} {
 		t.Run(c.mode, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				table := keeper()
 				r, err := bench(c.mode, slow{Keeper: table}).Run(t.Context(), progress.New(io.Discard))
 				if err != nil || r.Err() != nil || len(r.Errors) > 0 {
@@ -94,7 +94,7 @@ func TestFailuresAreReported(t *testing.T) {
 		{"second attempt", onced.ReserveResult{Record: onced.Record{Token: 1, Attempt: 2}}, nil, "", "", "wrong responses"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				k := slow{Keeper: keeper(), fault: func(onced.Key) (onced.ReserveResult, error, bool) { return c.result, c.err, true }}
 				r, err := bench(Pairs, k).Run(t.Context(), progress.New(io.Discard))
 				if onced.CodeOf(err) != c.run || c.code != "" && r.Errors[c.code] == 0 || r.Err() == nil || !strings.Contains(r.Err().Error(), c.want) {
@@ -106,7 +106,7 @@ func TestFailuresAreReported(t *testing.T) {
 }
 
 func TestWrongReplayIsReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		seen := map[onced.Key]bool{}
 		k := slow{Keeper: keeper(), fault: func(key onced.Key) (onced.ReserveResult, error, bool) {
 			again := seen[key]
@@ -123,7 +123,7 @@ func TestWrongReplayIsReported(t *testing.T) {
 }
 
 func TestInterruptedBenchCompletesItsPairs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(300*time.Millisecond, cancel)
 		table := keeper()
@@ -169,7 +169,7 @@ func TestValidate(t *testing.T) {
 
 // TestStoredData verifies that the cluster gets random keys, and responses that differ.
 func TestStoredData(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		table := keeper()
 		r, _ := bench(Pairs, slow{Keeper: table}).Run(t.Context(), progress.New(io.Discard))
 		page, err := table.List(t.Context(), onced.ListRequest{Tenant: "acme", Prefix: r.Prefix + "-", Limit: 20})

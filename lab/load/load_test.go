@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestClosedLoop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		progress := 0
 		o := Options{Callers: 4, Duration: 995 * time.Millisecond, Progress: func(done int) { progress = done }}
 		r := Run(t.Context(), o, func(context.Context, int, int) error { time.Sleep(10 * time.Millisecond); return nil })
@@ -37,7 +37,7 @@ func TestCount(t *testing.T) {
 // TestOpenLoopSeesStalls verifies that operations that were due during a stall count the time that
 // they waited.
 func TestOpenLoopSeesStalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r := Run(t.Context(), Options{Callers: 1, Duration: 1995 * time.Millisecond, Rate: 100}, func(_ context.Context, _, i int) error {
 			if i == 50 {
 				time.Sleep(time.Second)
@@ -51,7 +51,7 @@ func TestOpenLoopSeesStalls(t *testing.T) {
 }
 
 func TestErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		r := Run(t.Context(), Options{Callers: 1, Duration: 10 * time.Second}, func(_ context.Context, _, i int) error {
 			if i == 0 {
 				return errors.New("connection refused")

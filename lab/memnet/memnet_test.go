@@ -7,13 +7,13 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func join(t *testing.T, n *Network, id string) *Node {
@@ -56,7 +56,7 @@ func TestCallFaults(t *testing.T) {
 		{"delayed beyond the deadline", Fault{Delay: 3 * time.Second}, "unknown", time.Second, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := New()
 				defer n.Close()
 				a, b := join(t, n, "a"), join(t, n, "b")
@@ -90,7 +90,7 @@ func TestCallFaults(t *testing.T) {
 
 // TestCallRefusals checks that calls fail in the same way as those of a peer.Port.
 func TestCallRefusals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := New()
 		defer n.Close()
 		a, b := join(t, n, "a"), join(t, n, "b")
@@ -122,7 +122,7 @@ func TestCallRefusals(t *testing.T) {
 }
 
 func TestCloseEndsCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := New()
 		defer n.Close()
 		a, b := join(t, n, "a"), join(t, n, "b")
@@ -152,7 +152,7 @@ func (nullFSM) Restore(r io.ReadCloser) error       { return r.Close() }
 
 // TestRaft cuts off the leader of three nodes. The others must elect a new one.
 func TestRaft(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := New()
 		defer n.Close()
 		var members raft.Configuration

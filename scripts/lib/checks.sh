@@ -31,7 +31,13 @@ check_format() {
 	[[ -z $unformatted ]] || { printf 'Run gofmt -w on these files:\n%s\n' "$unformatted"; return 1; }
 }
 
-check_vet() { go vet ./...; }
+check_vet() {
+	if git grep --untracked -nF 'synctest.Test(' -- '*_test.go'; then
+		echo 'Call testenv.InVirtualTime instead, because synctest.Test can crash the race detector.'
+		return 1
+	fi
+	go vet ./...
+}
 
 check_staticcheck() {
 	GOBIN=$scratch go install "$staticcheck" || skip_check "$staticcheck cannot be downloaded or built"

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 var errDisk = errors.New("input/output error")
@@ -34,7 +36,7 @@ type leader struct {
 }
 
 func withLeader(t *testing.T, others []raft.Server, f func(leader)) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		l := leader{store: &gatedStore{InmemStore: raft.NewInmemStore()}}
 		started := make(chan struct{})
 		l.log = NewLog(l.store, "self", func() *raft.Raft { <-started; return l.Raft })
@@ -174,7 +176,7 @@ func TestWritesWaitForTheSync(t *testing.T) {
 		"the vote": func(l *Log) error { return l.Stable(raft.NewInmemStore()).Set([]byte("LastVoteCand"), nil) },
 	} {
 		for _, want := range []error{nil, errDisk} {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
 				l, end := syncing()
 				result := inBackground(func() error { return write(l) })
 				early := len(result) > 0
@@ -215,7 +217,7 @@ func TestWhichResponsesAreHeld(t *testing.T) {
 	} {
 		for way, exchange := range exchanges {
 			for _, syncErr := range []error{nil, errDisk} {
-				synctest.Test(t, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
 					l, end := syncing()
 					transport, successes := l.Transport(connect(t, func(any) any { return &tc.response })), make(chan bool, 1)
 					send := func() { successes <- exchange(transport, &raft.AppendEntriesRequest{Entries: tc.entries}) }

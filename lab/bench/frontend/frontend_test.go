@@ -6,8 +6,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestHandler makes the calls of the benchmark.
@@ -54,7 +55,7 @@ func TestHandler(t *testing.T) {
 
 // TestRetention verifies that the retention of a reserve reaches the store.
 func TestRetention(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		handler := Handler(NewMemory(), 0)
 		for _, want := range []int{201, 409, 201} {
 			w := httptest.NewRecorder()

@@ -8,12 +8,10 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -23,12 +21,8 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
 )
-
-func TestMain(m *testing.M) {
-	runtime.GOMAXPROCS(1) // The race detector crashes if two threads run timers in virtual time (golang/go#78156).
-	m.Run()
-}
 
 const (
 	after = 10 * time.Second // Config.After
@@ -58,7 +52,7 @@ func inVirtualTime(t *testing.T, test func(f *fixture)) {
 		dir = t.TempDir()
 	}
 	defer os.RemoveAll(dir)
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		f, network := &fixture{t: t, ctx: t.Context(), bodies: map[string]string{}}, memnet.New()
 		f.Node, err = cluster.Open(f.ctx, cluster.Config{
 			NodeID: "n1", DataDir: dir, ClusterAddr: "n1.test:8481", ElectionTimeout: 4 * time.Second, CommitTimeout: time.Second,

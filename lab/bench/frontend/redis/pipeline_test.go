@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // server is a hook that responds to pipelines instead of Redis, after a millisecond.
@@ -41,7 +43,7 @@ func TestPipelined(t *testing.T) {
 		s, fake := Open("127.0.0.1:0", 1), &server{replicas: replicas}
 		defer s.Close()
 		s.client.AddHook(fake)
-		synctest.Test(t, func(t *testing.T) {
+		testenv.InVirtualTime(t, func(t *testing.T) {
 			s := s.Pipelined(1) // its channel must belong to the virtual time
 			var callers sync.WaitGroup
 			for i := range 10 {
