@@ -94,8 +94,8 @@ func (s *checkoutShop) sell(kills []checkoutKill) evidence {
 		s.t.Logf("%d checkouts after the kills %+v", len(s.orders), group)
 	}
 	seen := s.verify()
-	s.t.Logf("seed %d, lease %s, timeout %s: from a crash to the finished order, without a retry: %s\n%s",
-		s.seed, s.lease, s.timeout, s.recoveryTimes(crashes), seen)
+	s.t.Logf("counted in %s, with seed %d, lease %s, timeout %s: from a crash to the finished order, without a retry: %s\n%s",
+		s.t.Name(), s.seed, s.lease, s.timeout, s.recoveryTimes(crashes), seen)
 	return seen
 }
 

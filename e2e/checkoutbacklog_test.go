@@ -66,8 +66,8 @@ func (s *checkoutShop) drainBacklog(count int) {
 	}
 	elapsed := time.Since(start)
 	_, peak := meter.read()
-	s.t.Logf("%d checkouts have finished in %s, or %.0f per second, with up to %d at once in a process, beside %d new and %d failing ones",
-		count, elapsed.Round(time.Second), float64(count)/elapsed.Seconds(), peak, served, len(failing))
+	s.t.Logf("counted in %s: %d checkouts have finished in %s, or %.0f per second, with up to %d at once in a process, beside %d new and %d failing ones",
+		s.t.Name(), count, elapsed.Round(time.Second), float64(count)/elapsed.Seconds(), peak, served, len(failing))
 	if peak > resumesPerProcess || served < 10 {
 		s.t.Errorf("want at most %d at once, and at least 10 new ones", resumesPerProcess)
 	}

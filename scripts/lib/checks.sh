@@ -174,7 +174,7 @@ check_checkout() {
 	want_pip_packages
 	want_postgres
 	(enter_module examples/checkout/go && go vet .) || return
-	ONCED_LONG=1 go_test -count=1 -v -timeout 75m -run '^TestCheckout' ./e2e
+	ONCED_LONG=1 go_test -count=1 -v -timeout 75m -run '^TestCheckout' ./e2e && summarize_counts
 }
 
 # 3,000 orders are each paid with three keys, with and without once_per, while the service and the leader are killed.
