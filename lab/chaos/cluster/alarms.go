@@ -23,7 +23,7 @@ func isJustified(kind onced.FindingKind) bool {
 // statusAlarms returns the warnings and unmatched requests of a status, and the problems that no fault justifies. It finds the
 // justified problems by assessing a copy that has only what faults change, so any new kind of problem is an alarm.
 func statusAlarms(s onced.ClusterStatus) (alarms []string) {
-	faulty := onced.ClusterStatus{NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, CommitIndex: s.CommitIndex}
+	faulty := onced.ClusterStatus{ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, CommitIndex: s.CommitIndex}
 	for _, m := range s.Members {
 		m.MemberInfo = onced.MemberInfo{
 			DiskFreeBytes: m.DiskFreeBytes, DiskMinBytes: m.DiskMinBytes,

@@ -67,3 +67,14 @@ func TestStatusAlarms(t *testing.T) {
 		}
 	}
 }
+
+// The problem of a starting node depends on whether it knows its cluster.
+func TestStartIsNoAlarm(t *testing.T) {
+	for _, clusterID := range []string{"", "c1"} {
+		s := onced.ClusterStatus{ClusterID: clusterID, NodeID: "n1", Role: "starting"}
+		s.Assess(time.Now())
+		if alarms := statusAlarms(s); len(s.Problems) == 0 || len(alarms) > 0 {
+			t.Errorf("cluster %q: got the alarms %q for the problems %q", clusterID, alarms, s.Problems)
+		}
+	}
+}
