@@ -68,7 +68,7 @@ func TestStatusAlarms(t *testing.T) {
 	}
 }
 
-// The problem of a starting node depends on whether it knows its cluster.
+// A starting node reports one of two messages, depending on whether it knows its cluster.
 func TestStartIsNoAlarm(t *testing.T) {
 	for _, clusterID := range []string{"", "c1"} {
 		s := onced.ClusterStatus{ClusterID: clusterID, NodeID: "n1", Role: "starting"}
