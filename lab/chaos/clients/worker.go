@@ -88,9 +88,10 @@ func (o *operation) reserve(ctx context.Context) bool {
 	if o.retry {
 		onLapse = onced.Retry
 	}
+	// All tries have the same owner, so one can receive the token that a delayed copy of an earlier one has taken.
+	begin := o.History.Now()
 	for try := 0; ctx.Err() == nil && try < 3; try++ {
 		o.History.CountCall()
-		begin := o.History.Now()
 		r, err := o.keeper.Reserve(context.Background(), onced.ReserveRequest{
 			ID: o.id, Fingerprint: "f", Owner: o.owner, Lease: workerLease, OnLapse: onLapse,
 		})
