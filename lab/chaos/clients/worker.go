@@ -88,7 +88,7 @@ func (o *operation) reserve(ctx context.Context) bool {
 	if o.retry {
 		onLapse = onced.Retry
 	}
-	// All tries have the same owner, so one can receive the token that a delayed copy of an earlier one has taken.
+	// The reservation dates from the first try, because a retry can receive the token of a delayed copy of that try.
 	begin := o.History.Now()
 	for try := 0; ctx.Err() == nil && try < 3; try++ {
 		o.History.CountCall()
