@@ -65,7 +65,7 @@ func (p *Port) startHandshake(c net.Conn) {
 
 // identify performs the server's side of the handshake and passes the connection on.
 func (p *Port) identify(raw net.Conn) error {
-	if err := raw.SetDeadline(time.Now().Add(p.cfg.handshakeTimeout)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return err
 	}
 	secured, err := p.cfg.TLS.accept(p.ctx, raw)
@@ -137,7 +137,7 @@ func (p *Port) logRefused(from net.Addr, err error) {
 	if p.ctx.Err() != nil || errors.Is(err, io.EOF) {
 		return // the port is closing, or the caller has disconnected
 	}
-	reason := refusalReason(err, p.cfg.handshakeTimeout)
+	reason := refusalReason(err)
 	host, _, splitErr := net.SplitHostPort(from.String())
 	if splitErr != nil {
 		host = from.String()
@@ -149,11 +149,11 @@ func (p *Port) logRefused(from net.Addr, err error) {
 
 // refusalReason returns the reason to log for err. It does not contain the caller's port, so that
 // it is the same for every connection from a host.
-func refusalReason(err error, timeout time.Duration) string {
+func refusalReason(err error) string {
 	var network *net.OpError
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Sprintf("%v: no preface within %v", errPreface, timeout)
+		return fmt.Sprintf("%v: no preface within %v", errPreface, handshakeTimeout)
 	case errors.Is(err, net.ErrClosed):
 		return fmt.Sprintf("%v: no preface before %d newer connections arrived", errPreface, maxHandshakes)
 	case errors.As(err, &network) && network.Addr != nil:

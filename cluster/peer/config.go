@@ -1,13 +1,13 @@
 package peer
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // MaxNodeID is the maximum length of a node's name, in bytes.
@@ -21,7 +21,19 @@ type Config struct {
 	TLS       *TLS         // nil for cleartext, which requires a loopback address
 	Logger    *slog.Logger // nil discards the log
 
-	handshakeTimeout time.Duration // for tests
+	sockets sockets // for tests
+}
+
+// sockets opens the connections of a Port.
+type sockets interface {
+	Listen(ctx context.Context, network, addr string) (net.Listener, error)
+	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+// systemSockets are those of the operating system.
+type systemSockets struct {
+	net.ListenConfig
+	net.Dialer
 }
 
 // withDefaults validates c and fills in the defaults.
@@ -29,8 +41,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.handshakeTimeout == 0 {
-		c.handshakeTimeout = handshakeTimeout
+	if c.sockets == nil {
+		c.sockets = &systemSockets{net.ListenConfig{KeepAliveConfig: keepAlive}, net.Dialer{KeepAliveConfig: keepAlive}}
 	}
 	if err := CheckNodeID(NodeName(c.ServerID)); err != nil {
 		return c, err

@@ -37,8 +37,7 @@ func (p *Port) dialWith(ctx context.Context, t *TLS, kind byte, addr, to string)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
-	d := net.Dialer{KeepAliveConfig: keepAlive}
-	raw, err := d.DialContext(ctx, "tcp", addr)
+	raw, err := p.cfg.sockets.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("dialing %s: %w", addr, oserr.Explain(err))
 	}
@@ -56,7 +55,7 @@ func (p *Port) dialWith(ctx context.Context, t *TLS, kind byte, addr, to string)
 // introduce performs the client's side of the handshake.
 func (p *Port) introduce(ctx context.Context, t *TLS, raw net.Conn, kind byte, addr, to string) (*conn, error) {
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	if err := raw.SetDeadline(time.Now().Add(p.cfg.handshakeTimeout)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, err
 	}
 	secured, err := t.dial(ctx, raw, addr)

@@ -53,8 +53,7 @@ func Listen(cfg Config) (*Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	lc := net.ListenConfig{KeepAliveConfig: keepAlive}
-	ln, err := lc.Listen(context.Background(), "tcp", cfg.Addr)
+	ln, err := cfg.sockets.Listen(context.Background(), "tcp", cfg.Addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("cluster address %s is in use by another process: %w", cfg.Addr, err)
 	}

@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -99,26 +100,23 @@ func isTimeout(err error) bool {
 func TestHandshakeTimeout(t *testing.T) {
 	for name, security := range map[string]*TLS{"cleartext": nil, "TLS": secretTLS(t, testSecret, "n1")} {
 		t.Run(name, func(t *testing.T) {
-			log := new(logBuffer)
-			p, err := Listen(Config{ServerID: "n1", Addr: "127.0.0.1:0", TLS: security, handshakeTimeout: 50 * time.Millisecond,
-				Logger: slog.New(slog.NewTextHandler(log, nil))})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer p.Close()
-			c, err := net.Dial("tcp", p.Addr())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer c.Close()
-			_, _ = c.Write([]byte{0xF1})
-			_ = c.SetReadDeadline(time.Now().Add(5 * time.Second))
-			if _, err := io.ReadAll(c); isTimeout(err) {
-				t.Error("the connection is still open")
-			}
-			if security == nil {
-				log.waitFor(t, "no preface within 50ms")
-			}
+			testenv.InVirtualTime(t, func(t *testing.T) {
+				n := pipes{}
+				p, log := n.open(t, Config{ServerID: "n1", Addr: "127.0.0.1:1", TLS: security})
+				c, err := n.DialContext(t.Context(), "tcp", p.Addr())
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer c.Close()
+				_, _ = c.Write([]byte{0xF1})
+				_ = c.SetReadDeadline(time.Now().Add(handshakeTimeout + time.Second))
+				if _, err := io.ReadAll(c); isTimeout(err) {
+					t.Error("the connection is still open")
+				}
+				if security == nil {
+					log.waitFor(t, "no preface within 5s")
+				}
+			})
 		})
 	}
 }

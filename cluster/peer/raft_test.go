@@ -252,29 +252,30 @@ func TestRaftLogger(t *testing.T) {
 // TestFullPipeline checks that AppendEntries returns an error if the pipeline is full and nobody
 // reads the responses.
 func TestFullPipeline(t *testing.T) {
-	a, b := openCluster(t)
-	const timeout = time.Second
-	ta, tb := a.RaftTransport(timeout), b.RaftTransport(timeout)
-	go respond(b, tb, &raft.AppendEntriesResponse{Term: 8}) // after a response with a newer term, the library stops reading
-	p, err := ta.AppendEntriesPipeline("n2", raft.ServerAddress(b.Addr()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() {
-		for {
-			if _, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 7, Entries: []*raft.Log{{Index: 1}}}, new(raft.AppendEntriesResponse)); err != nil {
-				ended <- err
-				return
+	inVirtualCluster(t, func(t *testing.T, a, b *Port) {
+		const timeout = time.Second
+		ta, tb := a.RaftTransport(timeout), b.RaftTransport(timeout)
+		go respond(b, tb, &raft.AppendEntriesResponse{Term: 8}) // after a response with a newer term, the library stops reading
+		p, err := ta.AppendEntriesPipeline("n2", raft.ServerAddress(b.Addr()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() {
+			for {
+				if _, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 7, Entries: []*raft.Log{{Index: 1}}}, new(raft.AppendEntriesResponse)); err != nil {
+					ended <- err
+					return
+				}
 			}
+		}()
+		select {
+		case err := <-ended:
+			if !errors.Is(err, raft.ErrPipelineShutdown) {
+				t.Errorf("got the error %v, want ErrPipelineShutdown", err)
+			}
+		case <-time.After(10 * time.Second):
+			t.Fatal("AppendEntries did not return within 10 seconds")
 		}
-	}()
-	select {
-	case err := <-ended:
-		if !errors.Is(err, raft.ErrPipelineShutdown) {
-			t.Errorf("got the error %v, want ErrPipelineShutdown", err)
-		}
-	case <-time.After(10 * time.Second):
-		t.Fatal("AppendEntries did not return within 10 seconds")
-	}
+	})
 }
