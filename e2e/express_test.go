@@ -24,12 +24,13 @@ import (
 // faultyExample lists the changes to cmd/onced/test/charges/server.js. The charges survive a crash, every hundredth
 // request fails before the charge, and a charge takes long enough to be interrupted.
 var faultyExample = strings.NewReplacer(
-	"const app =", `import { appendFileSync, readFileSync } from 'node:fs'
+	"const app =", `import { appendFileSync, readFileSync, truncateSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 class Ledger extends Map {
   constructor(file) {
     super()
+    truncateSync(file, readFileSync(file).lastIndexOf('\n') + 1) // A kill can interrupt the last line.
     for (const line of readFileSync(file, 'utf8').split('\n').slice(0, -1)) super.set(...JSON.parse(line))
     this.file = file
   }

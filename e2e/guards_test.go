@@ -70,7 +70,7 @@ func startPayShop(t *testing.T, route nodes.Settings) *payShop {
 	route["match"], route["on_unknown"], route["probe"] = "POST /orders/{order}/pay", "probe", "GET /charges/{key}"
 	route["lease"], route["timeout"], route["probe_after"] = "2s", "3s", "2s"
 	s.cluster = startCluster(t, func(n *nodes.Node) { n.Settings["gateway"] = gatewaySettings(n.Gateway, "http://"+s.addr, route) })
-	s.must(os.WriteFile(s.ledger, nil, 0o600))
+	s.must(os.WriteFile(s.ledger, []byte(`{"order":`), 0o600)) // as after a kill during a write
 	s.service = &nodes.Process{Args: []string{"node", "-e", payService}, Env: []string{"LEDGER=" + s.ledger, "PORT=" + port}, Log: filepath.Join(s.dir, "service.log")}
 	t.Cleanup(s.service.Kill)
 	s.startService()

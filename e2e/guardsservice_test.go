@@ -12,6 +12,7 @@ let seed = 1
 const nextPause = () => (seed = seed * 48271 % 2147483647) % 30
 const byKey = new Map(), tried = new Set()
 const remember = entry => { byKey.set(entry.key, entry); tried.add(entry.order) }
+fs.truncateSync(LEDGER, fs.readFileSync(LEDGER).lastIndexOf('\n') + 1) // A kill can interrupt the last line.
 fs.readFileSync(LEDGER, 'utf8').split('\n').filter(Boolean).map(line => JSON.parse(line)).forEach(remember)
 
 require('node:http').createServer(async (req, res) => {
