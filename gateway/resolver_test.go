@@ -270,30 +270,41 @@ func TestOneGatewayLooksUp(t *testing.T) {
 	}
 }
 
-// slowList is a Keeper with so many records that a list takes 5 seconds.
+// slowList is a Keeper whose first lists take 5 seconds.
 type slowList struct {
 	*hookedKeeper
+	slow  int32 // the number of these lists
 	lists atomic.Int32
 }
 
 func (k *slowList) List(context.Context, onced.ListRequest) (onced.ListResult, error) {
-	k.lists.Add(1)
-	time.Sleep(5 * time.Second)
+	if k.lists.Add(1) <= k.slow {
+		time.Sleep(5 * time.Second)
+	}
 	return onced.ListResult{}, nil
 }
 
-// TestSlowSearch verifies that the search for unknown operations does not keep a slow cluster busy.
+// TestSlowSearch verifies that the search for unknown operations does not keep a slow cluster busy, and that one slow search
+// does not delay the next.
 func TestSlowSearch(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T) {
-		keeper := &slowList{hookedKeeper: newHookedKeeper()}
-		g, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{policy("probe")}}, Deps{Keeper: keeper})
-		if err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(10 * time.Minute)
-		drain(t, g)
-		if n := keeper.lists.Load(); n < 10 || n > 12 {
-			t.Errorf("%d lists in ten minutes", n)
-		}
-	})
+	for name, c := range map[string]struct {
+		slow, want int32
+		within     time.Duration
+	}{
+		"many records":      {slow: 100, want: 12, within: 10 * time.Minute},
+		"wait for a leader": {slow: 1, want: 3, within: 30 * time.Second},
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			keeper := &slowList{hookedKeeper: newHookedKeeper(), slow: c.slow}
+			g, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{policy("probe")}}, Deps{Keeper: keeper})
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(c.within)
+			drain(t, g)
+			if n := keeper.lists.Load(); n != c.want {
+				t.Errorf("%s: got %d lists within %v, want %d", name, n, c.within, c.want)
+			}
+		})
+	}
 }

@@ -150,10 +150,13 @@ func (r *Resolver) wake() {
 
 // run looks up operations until ctx ends.
 func (r *Resolver) run(ctx context.Context) {
+	var previous time.Duration // the pause that the previous search asked for
 	for search := time.Now(); ctx.Err() == nil; {
 		if !time.Now().Before(search) {
 			pause := r.search(ctx)
-			search = time.Now().Add(pause)
+			// A single slow search may only have waited for a leader, and unknown outcomes are most likely then.
+			search = time.Now().Add(max(searchInterval, min(pause, previous)))
+			previous = pause
 		}
 		timer := time.NewTimer(time.Until(r.startLookups(ctx, search)))
 		select {
@@ -210,8 +213,8 @@ func (r *Resolver) lookUp(ctx context.Context, u *unknownOperation) {
 	r.wake()
 }
 
-// search schedules lookups for the operations of gateways that have failed. It returns the pause until the next search. The
-// pause grows with the duration of the search, to spare the cluster.
+// search schedules lookups for the operations of gateways that have failed. It returns the pause that would spare the
+// cluster, which grows with the duration of the search.
 func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 	start := time.Now()
 	list := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
@@ -234,7 +237,7 @@ func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 		}
 		list.Cursor = page.NextCursor
 	}
-	return max(searchInterval, 10*time.Since(start))
+	return 10 * time.Since(start)
 }
 
 // resolve looks up an operation once and records the outcome. It returns when to try again, or the zero time if there
