@@ -294,17 +294,19 @@ func TestSlowSearch(t *testing.T) {
 		"many records":      {slow: 100, want: 12, within: 10 * time.Minute},
 		"wait for a leader": {slow: 1, want: 3, within: 30 * time.Second},
 	} {
-		testenv.InVirtualTime(t, func(t *testing.T) {
-			keeper := &slowList{hookedKeeper: newHookedKeeper(), slow: c.slow}
-			g, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{policy("probe")}}, Deps{Keeper: keeper})
-			if err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(c.within)
-			drain(t, g)
-			if n := keeper.lists.Load(); n != c.want {
-				t.Errorf("%s: got %d lists within %v, want %d", name, n, c.within, c.want)
-			}
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
+				keeper := &slowList{hookedKeeper: newHookedKeeper(), slow: c.slow}
+				g, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{policy("probe")}}, Deps{Keeper: keeper})
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(c.within)
+				drain(t, g)
+				if n := keeper.lists.Load(); n != c.want {
+					t.Errorf("got %d lists within %v, want %d", n, c.within, c.want)
+				}
+			})
 		})
 	}
 }
