@@ -30,7 +30,7 @@ type sockets interface {
 	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// systemSockets are those of the operating system.
+// systemSockets uses the real network.
 type systemSockets struct {
 	net.ListenConfig
 	net.Dialer

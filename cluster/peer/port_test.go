@@ -47,8 +47,15 @@ func (l *logBuffer) waitFor(t *testing.T, text string) {
 // open opens a port on loopback until the test ends.
 func open(t *testing.T, id string, security *TLS) (*Port, *logBuffer) {
 	t.Helper()
+	return openWith(t, Config{ServerID: id, Addr: "127.0.0.1:0", TLS: security})
+}
+
+// openWith is like open, but takes all settings except the logger from cfg.
+func openWith(t *testing.T, cfg Config) (*Port, *logBuffer) {
+	t.Helper()
 	log := new(logBuffer)
-	p, err := Listen(Config{ServerID: id, Addr: "127.0.0.1:0", TLS: security, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
+	p, err := Listen(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/testenv"
-
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestPrefaceRoundTrip(t *testing.T) {
@@ -102,7 +102,7 @@ func TestHandshakeTimeout(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T) {
 				n := pipes{}
-				p, log := n.open(t, Config{ServerID: "n1", Addr: "127.0.0.1:1", TLS: security})
+				p, log := openWith(t, Config{ServerID: "n1", Addr: "127.0.0.1:1", TLS: security, sockets: n})
 				c, err := n.DialContext(t.Context(), "tcp", p.Addr())
 				if err != nil {
 					t.Fatal(err)

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"testing"
 
@@ -23,27 +22,15 @@ func (n pipes) DialContext(_ context.Context, _, addr string) (net.Conn, error) 
 	return near, nil
 }
 
-// open opens a port of the cluster "c" until the test ends.
-func (n pipes) open(t *testing.T, cfg Config) (*Port, *logBuffer) {
-	t.Helper()
-	log := new(logBuffer)
-	cfg.sockets, cfg.Logger = n, slog.New(slog.NewTextHandler(log, nil))
-	p, err := Listen(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { p.Close() })
-	p.SetClusterID("c")
-	return p, log
-}
-
-// inVirtualCluster runs f with the ports of two nodes in virtual time, in which a slow machine causes no timeout.
+// inVirtualCluster runs f with the ports of two nodes in virtual time, so that a slow machine cannot cause a timeout.
 func inVirtualCluster(t *testing.T, f func(t *testing.T, a, b *Port)) {
 	t.Helper()
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		n := pipes{}
-		a, _ := n.open(t, Config{ServerID: "n1", Addr: "127.0.0.1:1"})
-		b, _ := n.open(t, Config{ServerID: "n2", Addr: "127.0.0.1:2"})
+		a, _ := openWith(t, Config{ServerID: "n1", Addr: "127.0.0.1:1", sockets: n})
+		b, _ := openWith(t, Config{ServerID: "n2", Addr: "127.0.0.1:2", sockets: n})
+		a.SetClusterID("c")
+		b.SetClusterID("c")
 		f(t, a, b)
 	})
 }

@@ -154,7 +154,7 @@ func (r *Resolver) run(ctx context.Context) {
 	for search := time.Now(); ctx.Err() == nil; {
 		if !time.Now().Before(search) {
 			pause := r.search(ctx)
-			// A single slow search may only have waited for a leader, and unknown outcomes are most likely then.
+			// The pause grows only after two slow searches in a row, because a single one may have waited for a leader.
 			search = time.Now().Add(max(searchInterval, min(pause, previous)))
 			previous = pause
 		}
@@ -213,8 +213,8 @@ func (r *Resolver) lookUp(ctx context.Context, u *unknownOperation) {
 	r.wake()
 }
 
-// search schedules lookups for the operations of gateways that have failed. It returns the pause that would spare the
-// cluster, which grows with the duration of the search.
+// search schedules lookups for the operations of gateways that have failed. It suggests a pause before the next search.
+// The pause grows with the duration of the search, to spare the cluster.
 func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 	start := time.Now()
 	list := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
