@@ -310,3 +310,18 @@ func TestSlowSearch(t *testing.T) {
 		})
 	}
 }
+
+// TestLookupBetweenSearches verifies that a gateway that has found another one's record takes over after 30 seconds,
+// without a further search.
+func TestLookupBetweenSearches(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		a := &adviceTest{fail: breaks, lookUp: found}
+		defer a.start(t, policy("probe"))()
+		time.Sleep(time.Second) // The searches follow 9, 19, 29, and 39 seconds after the request.
+		a.send()
+		a.gateways[0].close()
+		if took := a.settles(t, onced.StateCompleted); took.Round(time.Second) != 30*time.Second {
+			t.Errorf("the outcome was settled after %s, want 30s", took)
+		}
+	})
+}

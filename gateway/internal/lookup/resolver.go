@@ -56,7 +56,7 @@ type unknownOperation struct {
 	id      onced.ID
 	token   onced.Token   // of the unknown attempt
 	request *http.Request // as the client sent it, without the body; nil if it is not in this gateway's memory
-	since   time.Time     // when this gateway learned that the outcome is unknown
+	since   time.Time     // from when this gateway is responsible for the operation
 	next    time.Time     // when the next lookup is due
 	busy    bool          // a lookup is in flight
 }
@@ -94,7 +94,8 @@ func (r *Resolver) Suspend() {
 
 // Add schedules lookups for an attempt of this gateway that ends with an unknown outcome.
 func (r *Resolver) Add(id onced.ID, token onced.Token, request *http.Request) {
-	r.schedule(&unknownOperation{id: id, token: token, request: outbound.Detach(request), next: time.Now().Add(MinPause)})
+	now := time.Now()
+	r.schedule(&unknownOperation{id: id, token: token, request: outbound.Detach(request), since: now, next: now.Add(MinPause)})
 }
 
 // schedule adds an operation. One that search found is added only if its attempt is new and there is room for it.
@@ -108,15 +109,17 @@ func (r *Resolver) schedule(u *unknownOperation) {
 	case known != nil:
 		r.forget(known)
 	case full:
-		for _, other := range r.unknown { // any of them; search finds it again later
-			r.forget(other)
-			break
+		var other *unknownOperation
+		for _, other = range r.unknown {
+			if other.request == nil { // A search finds a record again, but not the client's headers.
+				break
+			}
 		}
+		r.forget(other)
 	}
 	if r.headers+headerSize(u.request) > maxResolverHeaders {
 		u.request = nil
 	}
-	u.since = time.Now()
 	r.unknown[u.id] = u
 	r.headers += headerSize(u.request)
 	r.wake()
@@ -230,10 +233,14 @@ func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 		}
 		for _, rec := range page.Records {
 			age := time.Since(rec.UnknownSince().Time())
-			if age > MaxAge || rec.ReportedUnknownAt != 0 && age >= 0 && age < senderFirst || r.QueryFor(rec, nil) == nil {
+			if age > MaxAge || r.QueryFor(rec, nil) == nil {
 				continue
 			}
-			r.schedule(&unknownOperation{id: rec.ID, token: rec.Token, next: time.Now()})
+			due := time.Now()
+			if rec.ReportedUnknownAt != 0 && age >= 0 && age < senderFirst {
+				due = due.Add(senderFirst - age) // With many records, the next search can be minutes away.
+			}
+			r.schedule(&unknownOperation{id: rec.ID, token: rec.Token, since: due, next: due})
 		}
 		list.Cursor = page.NextCursor
 	}

@@ -51,3 +51,15 @@ func TestResolverMemory(t *testing.T) {
 		t.Errorf("the resolver keeps %d bytes, expected at most %d", kept, maxResolverHeaders)
 	}
 }
+
+// TestFullResolverKeepsHeaders verifies that a record from a search makes room before one with a client's headers does.
+func TestFullResolverKeepsHeaders(t *testing.T) {
+	r, found := NewResolver(Deps{}), onced.ID{Key: "found"}
+	r.schedule(&unknownOperation{id: found})
+	for i := range maxUnknown {
+		r.schedule(&unknownOperation{id: onced.ID{Key: onced.Key(strconv.Itoa(i))}, request: httptest.NewRequest("POST", "/", nil)})
+	}
+	if r.unknown[found] != nil || len(r.unknown) != maxUnknown {
+		t.Errorf("got %d operations, including %v; want only the %d with headers", len(r.unknown), r.unknown[found], maxUnknown)
+	}
+}
