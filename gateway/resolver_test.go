@@ -311,8 +311,8 @@ func TestSlowSearch(t *testing.T) {
 	}
 }
 
-// TestLookupBetweenSearches verifies that a gateway that has found another one's record takes over after 30 seconds,
-// without a further search.
+// TestLookupBetweenSearches verifies that a gateway takes over another gateway's lookup after 30 seconds,
+// without waiting for its next search.
 func TestLookupBetweenSearches(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		a := &adviceTest{fail: breaks, lookUp: found}

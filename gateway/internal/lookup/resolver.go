@@ -56,7 +56,7 @@ type unknownOperation struct {
 	id      onced.ID
 	token   onced.Token   // of the unknown attempt
 	request *http.Request // as the client sent it, without the body; nil if it is not in this gateway's memory
-	since   time.Time     // from when this gateway is responsible for the operation
+	since   time.Time     // when this gateway becomes responsible for the operation
 	next    time.Time     // when the next lookup is due
 	busy    bool          // a lookup is in flight
 }
@@ -216,8 +216,8 @@ func (r *Resolver) lookUp(ctx context.Context, u *unknownOperation) {
 	r.wake()
 }
 
-// search schedules lookups for the operations of gateways that have failed. It suggests a pause before the next search.
-// The pause grows with the duration of the search, to spare the cluster.
+// search schedules lookups for the operations of other gateways, which may have failed. It suggests a pause before the
+// next search. The pause grows with the duration of the search, to spare the cluster.
 func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 	start := time.Now()
 	list := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}

@@ -52,7 +52,7 @@ func TestResolverMemory(t *testing.T) {
 	}
 }
 
-// TestFullResolverKeepsHeaders verifies that a record from a search makes room before one with a client's headers does.
+// TestFullResolverKeepsHeaders verifies that a full resolver first drops the operations without a client's headers.
 func TestFullResolverKeepsHeaders(t *testing.T) {
 	r, found := NewResolver(Deps{}), onced.ID{Key: "found"}
 	r.schedule(&unknownOperation{id: found})
