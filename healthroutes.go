@@ -110,6 +110,8 @@ var gapReasons = map[GapCause]string{
 	GapRestore:  "it was restored from a backup",
 	GapRecover:  "it was recovered from one node",
 	GapLostKeys: "it has lost keys",
+	GapChange:   "an operator has accepted a change of settings",
+	GapBypass:   "an operator has reported requests that ran without a record",
 }
 
 // explainGaps says which gaps are open, what they do not protect, and what an operator can do.
@@ -118,11 +120,10 @@ func (l *RouteList) explainGaps() (hints []string) {
 	if l.Gap.Cause == "" && len(routes) == 0 {
 		return nil
 	}
-	var changed, exposed []*RouteState
+	var exposed []*RouteState
+	byCause := map[GapCause][]*RouteState{}
 	for _, s := range routes {
-		if s.Gap.Cause == GapChange {
-			changed = append(changed, s)
-		}
+		byCause[s.Gap.Cause] = append(byCause[s.Gap.Cause], s)
 		if l.isExposed(s) {
 			exposed = append(exposed, s)
 		}
@@ -131,10 +132,14 @@ func (l *RouteList) explainGaps() (hints []string) {
 		hints = append(hints, fmt.Sprintf("the cluster has a gap%s, because %s: operations may have run that it has no record of%s",
 			untilText(l.Gap.Until), cmp.Or(gapReasons[l.Gap.Cause], "of an event that this release does not know"), l.lookupText(routes)))
 	}
-	if len(changed) > 0 {
-		last := slices.MaxFunc(changed, func(a, b *RouteState) int { return cmp.Compare(a.Gap.Until, b.Gap.Until) })
-		hints = append(hints, fmt.Sprintf("there is a gap%s for %s, because an operator has accepted a change of settings%s",
-			untilText(last.Gap.Until), listTitles(changed), l.lookupText(changed)))
+	for _, cause := range []GapCause{GapChange, GapBypass} { // These concern single routes.
+		affected := byCause[cause]
+		if len(affected) == 0 {
+			continue
+		}
+		last := slices.MaxFunc(affected, func(a, b *RouteState) int { return cmp.Compare(a.Gap.Until, b.Gap.Until) })
+		hints = append(hints, fmt.Sprintf("there is a gap%s for %s, because %s%s",
+			untilText(last.Gap.Until), listTitles(affected), gapReasons[cause], l.lookupText(affected)))
 	}
 	var risks []string
 	if len(exposed) > 0 {

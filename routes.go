@@ -180,6 +180,7 @@ const (
 	GapRecover  GapCause = "recover"
 	GapLostKeys GapCause = "lost_keys"
 	GapChange   GapCause = "accepted_change"
+	GapBypass   GapCause = "bypass"
 )
 
 // OpenAt reports whether the gap exists at the given time.

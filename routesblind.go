@@ -33,10 +33,13 @@ func (l *RouteList) ExplainBlindGuards() string {
 		"import those keys with their labels, and then run onced gap end; see docs/changes.md#import-the-missing-keys", listTitles(routes))
 }
 
-// explainOrdersInGap returns a hint if routes with pays are in the cluster's gap. The cluster does not know whether they have proof.
+// explainOrdersInGap returns a hint if routes with pays lack keys. The cluster does not know whether they have proof.
 func (l *RouteList) explainOrdersInGap() []string {
-	routes := slices.DeleteFunc(l.InGap(), func(s *RouteState) bool { return s.Setting(SettingPays) == "" })
-	if l.Gap.Cause == "" || len(routes) == 0 {
+	routes := slices.DeleteFunc(l.InGap(), func(s *RouteState) bool {
+		lacksKeys := l.Gap.Cause != "" || s.Gap.Cause == GapBypass
+		return !lacksKeys || s.Setting(SettingPays) == ""
+	})
+	if len(routes) == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf(HintWarning+"only the lookup of %s knows the orders whose keys the cluster has lost: unless its pays has proof, "+

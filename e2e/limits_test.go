@@ -142,7 +142,7 @@ func (n *cappedNode) apiCases() (cases []limitCase) {
 	for path, want := range map[string]string{
 		"/v1/keys/k/complete": "response_too_large", "/v1/keys/k/resolve": "response_too_large", "/v1/batch": "exceeds 8388608 bytes",
 		"/v1/keys/k/reserve": "", "/v1/keys/k/release": "", "/v1/keys/k/renew": "", "/v1/redis/markers": "", "/v1/reports": "",
-		"/v1/routes": "", "/v1/routes/accept": "", "/v1/gap/end": "", "/v1/cluster/members": "",
+		"/v1/routes": "", "/v1/routes/accept": "", "/v1/gap/start": "", "/v1/gap/end": "", "/v1/cluster/members": "",
 	} {
 		if want == "" {
 			want = "exceeds 1048576 bytes"

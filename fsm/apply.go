@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2  // every release but the first supports this level; see internal/legacy
-	Version   = 11 // the highest level that this release supports
+	Version   = 12 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.

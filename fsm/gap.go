@@ -11,6 +11,9 @@ import (
 // This file implements spec §3.12. The table only marks the reservations that it grants during a gap. Their holders ask
 // the service.
 
+// BypassLevel is the feature level from which an operator can start the gap of a route.
+const BypassLevel = 12
+
 const (
 	sendWithin = 1_000 // milliseconds; TestTimingAgreesWithProtect compares it with protect.SendWithin
 	maxLosses  = 32
@@ -64,6 +67,17 @@ func (e *routeEditor) openGap(cause onced.GapCause) {
 			e.addGap(s, cause, e.Now)
 		}
 	}
+}
+
+// startGap gives a route a gap, because its requests have bypassed the cluster. It returns false unless the route is active.
+func (e *routeEditor) startGap(digest string) bool {
+	s := e.Find(digest)
+	if s == nil || s.Status != onced.RouteActive {
+		return false
+	}
+	e.addGap(s, onced.GapBypass, e.Now)
+	s.LiveUntil = max(s.LiveUntil, s.Gap.Until) // Otherwise, other settings could replace the route, and drop its gap.
+	return true
 }
 
 // addGap gives a route a gap for one retention period after the last attempt from before it can have ended.

@@ -98,6 +98,11 @@ func (m Meta) ChangeRoutes(c *command.ChangeRoutes) (*Routes, Outcome) {
 			return m.Routes, OutcomeNoSuchRoute
 		}
 	}
+	for _, digest := range c.StartGap {
+		if m.FeatureLevel() >= BypassLevel && !e.startGap(digest) {
+			return m.Routes, OutcomeNoSuchRoute
+		}
+	}
 	if !e.endGaps(c.EndGap, c.EndAllGaps, m.FeatureLevel()) {
 		return m.Routes, OutcomeNoSuchRoute
 	}

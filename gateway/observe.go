@@ -21,6 +21,8 @@ import (
 // operation (this file). The handler waits for that goroutine only briefly, see observer.await.
 type observation struct {
 	op *operation // belongs to the recording goroutine
+	// keyHidden means that a lookup by key cannot find the operation; see forbidLookups. It belongs to the same goroutine.
+	keyHidden bool
 
 	body     *copiedBody   // of the request; nil if it is not copied
 	copyErr  error         // why there is no copy of the request's body; immutable once copied is closed
@@ -54,6 +56,23 @@ func (g *Gateway) observe(w http.ResponseWriter, r *http.Request, cfg *activeCon
 // count counts the request. It is called at most once.
 func (ob *observation) count(result onced.ObservedResult) {
 	ob.op.g.counts.observed(ob.op.policy.Match, result)
+	if result == onced.ObservedUnrecorded {
+		ob.warnUnrecorded()
+	}
+}
+
+// warnUnrecorded tells the operator how to protect the retries of requests that the cluster does not know.
+func (ob *observation) warnUnrecorded() {
+	o := ob.op
+	cure := "run onced gap start " + o.cfg.digests[o.policy]
+	findsKey := o.policy.CanProbe() && !ob.keyHidden
+	if !findsKey && !o.policy.HasPays() {
+		cure += ", and import their keys, because no lookup can find them"
+	}
+	if o.g.logLimit.due(o.policy.Match, cure) {
+		o.g.Logger.Warn("gateway: observed requests ran without a record, so their retries can run again: "+
+			"before you protect the route, "+cure+"; see docs/rollout.md#sell-without-a-majority", "route", o.policy.Match)
+	}
 }
 
 // begin starts to record the operation, and waits for the reserve.
@@ -128,7 +147,9 @@ const keyNotSent = " (the service did not receive this key)"
 // the switch. A gateway looks up only records whose Request is a target.
 func (ob *observation) forbidLookups() {
 	o := ob.op
-	if r := &o.reservation.Request; o.req.Header.Get(onced.KeyHeader) != string(o.id.Key) && !o.policy.LooksUpParts() {
+	ob.keyHidden = o.req.Header.Get(onced.KeyHeader) != string(o.id.Key) && !o.policy.LooksUpParts()
+	if ob.keyHidden {
+		r := &o.reservation.Request
 		r.Request = r.Request[:min(len(r.Request), onced.MaxRequestLine-len(keyNotSent))] + keyNotSent
 	}
 }

@@ -704,6 +704,29 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/gap/start:
+    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    post:
+      operationId: gap_start
+      tags: [operator]
+      summary: Start a gap for routes whose requests ran without a record.
+      description: The call follows §3.12, needs feature level 12, is safe to repeat, and is audited.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/GapStartRequest'}
+            examples:
+              one: {value: {digests: [k3v9q2xa]}}
+      responses:
+        '200':
+          description: The gaps have started.
+          content: {application/json: {schema: {type: object}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/gap/end:
     parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
@@ -2061,7 +2084,7 @@ components:
       type: object
       required: [cause]
       properties:
-        cause: {type: string, x-extensible-enum: [restore, recover, lost_keys, accepted_change], description: What opened the gap.}
+        cause: {type: string, x-extensible-enum: [restore, recover, lost_keys, accepted_change, bypass], description: What opened the gap.}
         since: {$ref: '#/components/schemas/Time', description: When the gap began.}
         quiet_at: {description: 'From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         until: {$ref: '#/components/schemas/Time', description: When the gap ends.}
@@ -2295,6 +2318,12 @@ components:
       properties:
         digests: {type: array, items: {type: string}, description: The digests of the new settings.}
         dry_run: {type: boolean, description: Only counts the keys that the settings would hide.}
+    GapStartRequest:
+      type: object
+      additionalProperties: false
+      required: [digests]
+      properties:
+        digests: {type: array, minItems: 1, items: {type: string}, description: The digests of active routes.}
     GapEndRequest:
       type: object
       additionalProperties: false

@@ -41,6 +41,7 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"route_list", "GET", "/v1/routes", "", "gateway operator admin"},
 	{"route_claim", "POST", "/v1/routes", `{"routes":[]}`, "gateway operator"},
 	{"route_accept", "POST", "/v1/routes/accept", `{"digests":["d"]}`, "operator"},
+	{"gap_start", "POST", "/v1/gap/start", `{"digests":["d"]}`, "operator"},
 	{"gap_end", "POST", "/v1/gap/end", `{"all":true}`, "operator"},
 	{"member_add", "POST", "/v1/cluster/members", `{"id":"n4","address":"h:1"}`, "admin"},
 	{"member_remove", "DELETE", "/v1/cluster/members/n4", "", "admin"},

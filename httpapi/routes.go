@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -17,6 +18,7 @@ func addRouteTable(routes map[string]methods) {
 		"POST": {name: "route_claim", right: tokens.MayChooseTenant, serve: (*call).claimRoutes},
 	}
 	routes["/v1/routes/accept"] = methods{"POST": {name: "route_accept", right: tokens.MaySettleKeys, serve: (*call).acceptRoutes}}
+	routes["/v1/gap/start"] = methods{"POST": {name: "gap_start", right: tokens.MaySettleKeys, serve: (*call).startGaps}}
 	routes["/v1/gap/end"] = methods{"POST": {name: "gap_end", right: tokens.MaySettleKeys, serve: (*call).endGaps}}
 }
 
@@ -51,6 +53,30 @@ func (c *call) acceptRoutes() error {
 		c.audit("route_accept", err, slog.String("digests", strings.Join(r.Digests, " ")))
 	}
 	return c.replyPlain(wire.Accepted{Routes: accepted}, err)
+}
+
+// gapStarter is not part of onced.RouteTable, because a new method would break other implementations of that interface.
+type gapStarter interface {
+	StartGaps(ctx context.Context, digests []string) error
+}
+
+func (c *call) startGaps() error {
+	var body wire.GapStart
+	if err := c.decodePlain(&body); err != nil {
+		return err
+	}
+	if len(body.Digests) == 0 {
+		return onced.Problemf(onced.CodeInvalidRequest, `"digests" must name at least one route`)
+	}
+	table, ok := c.Routes.(gapStarter)
+	if !ok {
+		return onced.Problemf(onced.CodeInvalidRequest, "this server cannot start gaps")
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	err := table.StartGaps(ctx, body.Digests)
+	c.audit("gap_start", err, slog.String("digests", strings.Join(body.Digests, " ")))
+	return c.replyPlain(struct{}{}, err)
 }
 
 func (c *call) endGaps() error {

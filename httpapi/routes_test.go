@@ -27,6 +27,8 @@ func (s *scripted) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]o
 }
 func (s *scripted) EndGaps(ctx context.Context, digests []string) error { return s.ask(ctx, digests) }
 
+func (s *scripted) StartGaps(ctx context.Context, digests []string) error { return s.ask(ctx, digests) }
+
 func TestRouteCalls(t *testing.T) {
 	ring := &keyring{t: t}
 	client, gateway, operator := ring.add("acme", tokens.RoleClient, ""), ring.add("acme", tokens.RoleGateway, ""), ring.add("acme", tokens.RoleOperator, "")
@@ -36,6 +38,8 @@ func TestRouteCalls(t *testing.T) {
 	}{
 		{"a gateway claims", gateway, "/v1/routes", `{"routes":[]}`, 200},
 		{"a gateway accepts its own change", gateway, "/v1/routes/accept", `{"digests":["d"]}`, 403},
+		{"a gap without routes", operator, "/v1/gap/start", `{"digests":[]}`, 400},
+		{"a gap for an unknown route", operator, "/v1/gap/start", `{"digests":["d"]}`, 400},
 		{"a gateway ends a gap", gateway, "/v1/gap/end", `{"all":true}`, 403},
 		{"an accept without digests", operator, "/v1/routes/accept", `{"digests":[]}`, 400},
 		{"an empty list does not end all gaps", operator, "/v1/gap/end", `{"digests":[]}`, 400},

@@ -13,7 +13,8 @@ import (
 )
 
 type gapCommand struct {
-	End gapEnd `cmd:"" help:"End a gap early. It shows which protection ends and asks first."`
+	Start gapStart `cmd:"" help:"Start a gap for routes whose requests ran without a record, so that their lookups protect the retries."`
+	End   gapEnd   `cmd:"" help:"End a gap early. It shows which protection ends and asks first."`
 }
 
 type gapEnd struct {

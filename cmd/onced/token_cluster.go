@@ -16,18 +16,6 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
-// callTokens calls an endpoint for the cluster's tokens on one node after the other.
-func callTokens(a *cli.App, c cli.ClusterFlags, method, path string, body, response any) error {
-	c.Tenant = "" // It describes a new token, not the caller.
-	return c.TryNodes(a, func(n cli.NodeAPI) error {
-		err := n.CallWithin(a.Ctx, cli.WriteTimeout, method, "/v1/tokens"+path, body, response)
-		if cli.HasStatus(err, http.StatusNotFound) {
-			return fmt.Errorf("%s cannot store tokens: upgrade it", n.URL)
-		}
-		return err
-	})
-}
-
 type tokenCreateCommand struct {
 	cli.ClusterFlags
 	Name    string `required:"" placeholder:"NAME" help:"Owner of the token, for the list and the audit log."`
@@ -53,7 +41,7 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 	// Every attempt sends the same token, so that a lost response does no harm.
 	request := wire.TokenCreate{Name: c.Name, Roles: roles.Names(), Tenant: c.Tenant, ExpiresIn: c.Expires, Token: tokens.NewForCluster()}
 	var created wire.TokenCreated
-	if err := callTokens(a, c.ClusterFlags, http.MethodPost, "", request, &created); err != nil {
+	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens", request, &created); err != nil {
 		return err
 	}
 	if c.JSON() {
@@ -92,7 +80,7 @@ type tokenListCommand struct {
 // Run prints the tokens in the cluster.
 func (c *tokenListCommand) Run(a *cli.App) error {
 	var list onced.APITokenList
-	if err := callTokens(a, c.ClusterFlags, http.MethodGet, "", nil, &list); err != nil {
+	if err := callCluster(a, c.ClusterFlags, http.MethodGet, "/v1/tokens", nil, &list); err != nil {
 		return err
 	}
 	if c.Tenant != "" {
@@ -129,7 +117,7 @@ type tokenRevokeCommand struct {
 // Run revokes tokens.
 func (c *tokenRevokeCommand) Run(a *cli.App) error {
 	var list onced.APITokenList
-	if err := callTokens(a, c.ClusterFlags, http.MethodPost, "/revoke", wire.TokenRevoke{Names: c.Names, Force: c.Force, Reason: c.Reason}, &list); err != nil {
+	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens/revoke", wire.TokenRevoke{Names: c.Names, Force: c.Force, Reason: c.Reason}, &list); err != nil {
 		return err
 	}
 	return printTokens(a, &c.ClusterFlags, list, "No token was revoked.")
@@ -147,7 +135,7 @@ func (c *tokenConfirmCommand) Run(a *cli.App) error {
 		return cli.Refuse(errors.New("name the tokens or set --all, but not both"))
 	}
 	var list onced.APITokenList
-	if err := callTokens(a, c.ClusterFlags, http.MethodPost, "/confirm", wire.TokenConfirm{Names: c.Names, All: c.All}, &list); err != nil {
+	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens/confirm", wire.TokenConfirm{Names: c.Names, All: c.All}, &list); err != nil {
 		return err
 	}
 	return printTokens(a, &c.ClusterFlags, list, "No token is suspended.")

@@ -3283,6 +3283,7 @@ type ChangeRoutes struct {
 	EndGap        []string               `protobuf:"bytes,4,rep,name=end_gap,json=endGap,proto3" json:"end_gap,omitempty"`                  // digests
 	EndAllGaps    bool                   `protobuf:"varint,5,opt,name=end_all_gaps,json=endAllGaps,proto3" json:"end_all_gaps,omitempty"`
 	LostKeysOf    string                 `protobuf:"bytes,6,opt,name=lost_keys_of,json=lostKeysOf,proto3" json:"lost_keys_of,omitempty"` // the member that reports lost keys
+	StartGap      []string               `protobuf:"bytes,7,rep,name=start_gap,json=startGap,proto3" json:"start_gap,omitempty"`         // digests; needs feature level 12
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3357,6 +3358,13 @@ func (x *ChangeRoutes) GetLostKeysOf() string {
 		return x.LostKeysOf
 	}
 	return ""
+}
+
+func (x *ChangeRoutes) GetStartGap() []string {
+	if x != nil {
+		return x.StartGap
+	}
+	return nil
 }
 
 // Claim is a onced.RouteClaim.
@@ -4180,7 +4188,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\tstep_seed\x18\b \x01(\tR\bstepSeed\x12*\n" +
 	"\x11ran_outside_steps\x18\t \x01(\bR\x0franOutsideSteps\x12\x10\n" +
 	"\x03tag\x18\n" +
-	" \x01(\tR\x03tag\"\xd8\x01\n" +
+	" \x01(\tR\x03tag\"\xf5\x01\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
 	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
@@ -4189,7 +4197,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\fend_all_gaps\x18\x05 \x01(\bR\n" +
 	"endAllGaps\x12 \n" +
 	"\flost_keys_of\x18\x06 \x01(\tR\n" +
-	"lostKeysOf\"\x9e\x03\n" +
+	"lostKeysOf\x12\x1b\n" +
+	"\tstart_gap\x18\a \x03(\tR\bstartGap\"\x9e\x03\n" +
 	"\x05Claim\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

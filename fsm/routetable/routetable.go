@@ -222,6 +222,14 @@ func (t Table) count(ctx context.Context, l *onced.RouteList, hidden [][]*onced.
 	})
 }
 
+// StartGaps gives active routes a gap, on behalf of an operator. A repeated call starts the gaps again.
+func (t Table) StartGaps(ctx context.Context, digests []string) error {
+	if err := onced.ValidateDigests(digests); err != nil {
+		return err
+	}
+	return t.submit(ctx, &command.ChangeRoutes{StartGap: digests})
+}
+
 // EndGaps implements onced.RouteTable.
 func (t Table) EndGaps(ctx context.Context, digests []string) error {
 	if err := onced.ValidateDigests(digests); err != nil {

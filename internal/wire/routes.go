@@ -16,6 +16,11 @@ type Accepted struct {
 	Routes []onced.Acceptance `json:"routes"`
 }
 
+// GapStart is the body of POST /v1/gap/start.
+type GapStart struct {
+	Digests []string `json:"digests"`
+}
+
 // GapEnd is the body of POST /v1/gap/end.
 type GapEnd struct {
 	Digests []string `json:"digests,omitempty"`

@@ -30,7 +30,11 @@ func (k *Calls) readMeta(ctx context.Context) (fsm.Meta, error) {
 }
 
 func (k *Calls) submitRoutes(ctx context.Context, c *command.Command) (fsm.Result, error) {
-	if err := k.node.RequireLevel(fsm.RouteLevel, "a change of routes or gaps"); err != nil {
+	level, feature := uint32(fsm.RouteLevel), "a change of routes or gaps"
+	if len(c.GetChangeRoutes().GetStartGap()) > 0 {
+		level, feature = fsm.BypassLevel, "starting a gap"
+	}
+	if err := k.node.RequireLevel(level, feature); err != nil {
 		return fsm.Result{}, err
 	}
 	return k.submit(ctx, c, propose.CallerOwner)
