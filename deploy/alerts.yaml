@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: "Operations may have run that the cluster has no record of."
           description: |-
-            This is expected after a restore, a recovery, lost keys, or an accepted change. Import the keys of the routes
+            This is expected after a restore, a recovery, lost keys, an accepted change, or `onced gap start`. Import the keys of the routes
             that `onced status` names as unprotected, and silence the alert until the [gap](docs/changes.md#gaps) ends.
       - alert: OncedNodeDown
         expr: up{job="onced"} == 0

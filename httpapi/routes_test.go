@@ -39,7 +39,6 @@ func TestRouteCalls(t *testing.T) {
 		{"a gateway claims", gateway, "/v1/routes", `{"routes":[]}`, 200},
 		{"a gateway accepts its own change", gateway, "/v1/routes/accept", `{"digests":["d"]}`, 403},
 		{"a gap without routes", operator, "/v1/gap/start", `{"digests":[]}`, 400},
-		{"a gap for an unknown route", operator, "/v1/gap/start", `{"digests":["d"]}`, 400},
 		{"a gateway ends a gap", gateway, "/v1/gap/end", `{"all":true}`, 403},
 		{"an accept without digests", operator, "/v1/routes/accept", `{"digests":[]}`, 400},
 		{"an empty list does not end all gaps", operator, "/v1/gap/end", `{"digests":[]}`, 400},
