@@ -28,7 +28,7 @@ type TokenDigest [sha256.Size]byte
 type APIToken struct {
 	Digest    TokenDigest   `json:"-"`
 	Name      string        `json:"name"`
-	Tenant    string        `json:"tenant"` // "*" if its role support covers all tenants
+	Tenant    string        `json:"tenant"` // of calls that name none; "*" if its role support covers all tenants
 	Roles     []string      `json:"roles"`
 	State     APITokenState `json:"state"`
 	CreatedAt Instant       `json:"created_at"`

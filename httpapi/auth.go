@@ -18,7 +18,7 @@ import (
 const TenantHeader = "Onced-Tenant"
 
 // DefaultTenant is the tenant of a caller that neither names one nor has credentials.
-const DefaultTenant = "default"
+const DefaultTenant = tokens.FallbackTenant
 
 // Caller identifies the sender of a request.
 type Caller struct {
@@ -161,10 +161,8 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 	if !known {
 		return Caller{}, onced.Problemf(onced.CodeUnauthenticated, "the token is unknown")
 	}
-	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.Tenant, expiresAt: expiresAt}
-	if entry.Tenant == tokens.AllTenants {
-		caller.home, caller.readsAllTenants = DefaultTenant, true
-	}
+	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.DefaultTenant(), expiresAt: expiresAt}
+	caller.readsAllTenants = entry.Tenant == tokens.AllTenants
 	if caller.Tenant = cmp.Or(tenant, caller.home); caller.Tenant != caller.home {
 		if err := caller.requireAllTenants(); err != nil {
 			return Caller{Name: caller.Name}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, onced.AsProblem(err).Detail)

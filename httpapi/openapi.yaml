@@ -1935,8 +1935,9 @@ components:
       required: [name, tenant, roles, state, created_at, created_by]
       properties:
         token: {type: string, description: The secret. Only the response that creates the token contains it.}
+        warning: {type: string, description: Set in that response if tokens with the same role have another tenant.}
         name: {type: string, description: 'The name of the token, as the audit log shows it.'}
-        tenant: {type: string, description: 'The tenant of the token, or `*` if the `support` role covers all tenants.'}
+        tenant: {type: string, description: 'The tenant of calls that name none. With `*`, that is `default`, and the `support` role covers all tenants.'}
         roles: {type: array, items: {type: string}, description: The roles of the token.}
         state: {type: string, x-extensible-enum: [active, suspended, expired, revoked], description: Only an `active` token is accepted.}
         created_at: {type: string, format: date-time, description: When the token was created.}
@@ -2338,6 +2339,7 @@ components:
         name: {type: string, description: 'The name of the token, as the audit log shows it.'}
         roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
         tenant: {type: string, description: Required for the `client` role. It limits the `support` role to one tenant.}
+        default_tenant: {type: string, description: 'The tenant of calls that name none, for the `gateway`, `operator`, and `backup` roles. It needs feature level 12.'}
         expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
         token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
     TokenRevokeRequest:

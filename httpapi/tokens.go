@@ -60,10 +60,11 @@ func (c *call) createToken() error {
 		if err := c.checkGrant(t); err != nil {
 			return err
 		}
-		wide := tokens.CredentialOf(t).Roles & tokens.ReachAllTenants
+		credential := tokens.CredentialOf(t)
+		wide := credential.Roles & tokens.ReachAllTenants
 		if wide != 0 && body.Tenant != "" && body.Tenant != tokens.AllTenants {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token with the role %s reaches all tenants, and cannot be limited to one: "+
-				"leave the tenant out, or use the role client or support", wide)
+				"use the role client or support, or name only the tenant of calls without an account with --default-tenant", wide)
 		}
 		if slices.ContainsFunc(c.fileTokens(), func(f tokens.Credential) bool { return f.Name == t.Name }) {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token in the tokens file has the name %s; choose another one", t.Name)
@@ -81,8 +82,10 @@ func (c *call) createToken() error {
 			reach = tokens.AllTenants
 		}
 		c.audit("token_create", err, slog.String("name", t.Name), slog.String("tenant", reach),
-			slog.String("roles", strings.Join(t.Roles, ",")), slog.String("expires", expires))
-		return c.replyPlain(wire.TokenCreated{Token: secret, APIToken: stored}, err)
+			slog.String("roles", strings.Join(t.Roles, ",")), slog.String("expires", expires),
+			slog.String("default_tenant", credential.DefaultTenant()))
+		warning := credential.TenantWarning(c.fileTokens(), list.Tokens)
+		return c.replyPlain(wire.TokenCreated{Token: secret, Warning: warning, APIToken: stored}, err)
 	})
 }
 
@@ -97,6 +100,14 @@ func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (
 		return invalid("roles: %s", err)
 	case !tokens.InCluster(secret):
 		return invalid(`"token" must be onced_c_ and 52 random characters from a-z 2-7; omit it, and the node creates one`)
+	case body.DefaultTenant != "":
+		if roles&tokens.ReachAllTenants == 0 {
+			return invalid("only the roles %s take a default tenant; use --tenant instead", tokens.ReachAllTenants)
+		}
+		if err := onced.CheckTenant(body.DefaultTenant); err != nil {
+			return onced.APIToken{}, err
+		}
+		body.Tenant = body.DefaultTenant
 	case body.Tenant != "":
 	case roles&tokens.RoleClient != 0:
 		return invalid("a token with the role client requires a tenant")

@@ -247,3 +247,19 @@ func TestAuditLog(t *testing.T) {
 	a.wantLog("who=bob verb=forget outcome=forbidden path=/v1/keys/k", "who=shop outcome=forbidden [token]", "who=shop verb=batch outcome=forbidden globex",
 		"who=root verb=token_revoke name=bob reason=left", "who=bob outcome=unauthenticated revoked via=console")
 }
+
+func TestDefaultTenant(t *testing.T) {
+	a := newTokenAPI(t)
+	token := a.create(a.root, `{"name":"edge","roles":["gateway"],"default_tenant":"shop"}`)
+	a.wantLog("token_create tenant=* default_tenant=shop")
+	a.want(200, `"tenant":"shop"`, token, "GET /v1/whoami", "")
+	a.want(200, `"tenant":"acme"`, token, "GET /v1/whoami", "", TenantHeader, "acme")
+	for fields, refusal := range map[string]string{
+		`["client"],"default_tenant":"shop"`:                  "use --tenant instead",
+		`["gateway"],"default_tenant":"shop","tenant":"shop"`: "cannot be limited to one",
+		`["gateway"],"default_tenant":"a b"`:                  "tenant",
+		`["gateway","support"],"default_tenant":"*"`:          "tenant",
+	} {
+		a.want(400, refusal, a.root, "POST /v1/tokens", `{"name":"other","roles":`+fields+`}`)
+	}
+}

@@ -18,9 +18,10 @@ import (
 
 type tokenCreateCommand struct {
 	cli.ClusterFlags
-	Name    string `required:"" placeholder:"NAME" help:"Owner of the token, for the list and the audit log."`
-	Role    string `required:"" placeholder:"ROLE,..." help:"Roles of the token: client, gateway, operator, admin, backup, support, or metrics. The client role requires --tenant. With the support role, --tenant limits the token to one tenant."`
-	Expires string `placeholder:"DURATION" help:"Time after which the token stops working, such as 12h or 90d (never)."`
+	Name          string `required:"" placeholder:"NAME" help:"Owner of the token, for the list and the audit log."`
+	Role          string `required:"" placeholder:"ROLE,..." help:"Roles of the token: client, gateway, operator, admin, backup, support, or metrics. The client role requires --tenant. With the support role, --tenant limits the token to one tenant."`
+	DefaultTenant string `placeholder:"NAME" help:"Tenant of the calls without an account, for roles that reach all tenants. A replacement needs that of the old token."`
+	Expires       string `placeholder:"DURATION" help:"Time after which the token stops working, such as 12h or 90d (never)."`
 }
 
 // Run prints the token, of which the cluster stores only a digest.
@@ -29,7 +30,7 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(fmt.Errorf("--role: %w", err))
 	}
-	if roles&tokens.RoleClient != 0 && c.Tenant == "" {
+	if roles&tokens.RoleClient != 0 && c.Tenant == "" && c.DefaultTenant == "" {
 		return cli.Refuse(errors.New("--tenant is required for the role client"))
 	}
 	if c.Expires == "never" {
@@ -39,20 +40,46 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 		return cli.Refuse(fmt.Errorf("--expires: %w", err))
 	}
 	// Every attempt sends the same token, so that a lost response does no harm.
-	request := wire.TokenCreate{Name: c.Name, Roles: roles.Names(), Tenant: c.Tenant, ExpiresIn: c.Expires, Token: tokens.NewForCluster()}
+	request := wire.TokenCreate{
+		Name: c.Name, Roles: roles.Names(), Tenant: c.Tenant, DefaultTenant: c.DefaultTenant,
+		ExpiresIn: c.Expires, Token: tokens.NewForCluster(),
+	}
 	var created wire.TokenCreated
 	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens", request, &created); err != nil {
+		if strings.Contains(err.Error(), `"default_tenant"`) { // An earlier release refuses the unknown field.
+			return fmt.Errorf("--default-tenant needs feature level 12, so upgrade all nodes: %w", err)
+		}
 		return err
 	}
+	defer c.warn(a, created) // The token stays the first line, even if a script merges both outputs.
 	if c.JSON() {
 		return json.NewEncoder(a.Stdout).Encode(created)
 	}
 	if _, err := fmt.Fprintln(a.Stdout, request.Token); err != nil {
 		return err
 	}
-	fmt.Fprintf(a.Stderr, "Created the token %s. Roles: %s. Tenant: %s. Expires: %s.\nIt cannot be shown again.\n",
-		c.Name, roles, tenantOfToken(created.APIToken), tokenTime(created.ExpiresAt))
+	fmt.Fprintf(a.Stderr, "Created the token %s. Roles: %s. Tenant: %s. Default tenant: %s. Expires: %s.\nIt cannot be shown again.\n",
+		c.Name, roles, tenantOfToken(created.APIToken), defaultTenantOf(created.APIToken), tokenTime(created.ExpiresAt))
 	return nil
+}
+
+// warn points out where a new token may not do what its creator expects.
+func (c *tokenCreateCommand) warn(a *cli.App, created wire.TokenCreated) {
+	if c.Tenant != "" {
+		noteUnlimitedRoles(a, tokens.CredentialOf(created.APIToken))
+	}
+	if created.Warning != "" {
+		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Printable(created.Warning))
+	}
+}
+
+// defaultTenantOf returns the tenant of a token's calls without an account.
+func defaultTenantOf(t onced.APIToken) string {
+	c := tokens.CredentialOf(t)
+	if c.Roles&(tokens.MayReadKeys|tokens.MayExport) == 0 {
+		return "(none)"
+	}
+	return cli.Printable(c.DefaultTenant())
 }
 
 // tenantOfToken returns whose keys a token can reach.
@@ -99,10 +126,10 @@ func printTokens(a *cli.App, c *cli.ClusterFlags, list onced.APITokenList, none 
 		return err
 	}
 	w := cli.NewTable(a.Stdout)
-	fmt.Fprintln(w, "NAME\tSTATE\tROLES\tTENANT\tEXPIRES\tCREATED\tBY")
+	fmt.Fprintln(w, "NAME\tSTATE\tROLES\tTENANT\tEXPIRES\tCREATED\tBY\tDEFAULT TENANT")
 	for _, t := range list.Tokens {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cli.Printable(t.Name), cli.Printable(string(t.State)), cli.Printable(strings.Join(t.Roles, ",")),
-			tenantOfToken(t), tokenTime(t.ExpiresAt), tokenTime(t.CreatedAt), cli.Printable(t.CreatedBy))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cli.Printable(t.Name), cli.Printable(string(t.State)), cli.Printable(strings.Join(t.Roles, ",")),
+			tenantOfToken(t), tokenTime(t.ExpiresAt), tokenTime(t.CreatedAt), cli.Printable(t.CreatedBy), defaultTenantOf(t))
 	}
 	return w.Flush()
 }

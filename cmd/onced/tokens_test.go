@@ -17,7 +17,11 @@ func newToken(t *testing.T, tenant string, role tokens.Roles) (token, line strin
 	t.Helper()
 	stdout, stderr, code := invoke(t, nil, "token", "new", "--tenant", tenant, "--role", role.String())
 	lines := strings.SplitAfter(stdout, "\n")
-	if code != exitDone || stderr != "" || len(lines) != 3 || lines[2] != "" {
+	limited := role == tokens.RoleClient || role == tokens.RoleSupport
+	if strings.Contains(stderr, "--tenant does not limit the role") == limited {
+		t.Errorf("the note for the role %s is %q", role, stderr)
+	}
+	if code != exitDone || len(lines) != 3 || lines[2] != "" {
 		t.Fatalf("exit code %d, stdout %q, stderr %q", code, stdout, stderr)
 	}
 	return strings.TrimSpace(lines[0]), lines[1]

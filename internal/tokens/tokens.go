@@ -32,6 +32,9 @@ func checkName(name string) error {
 // AllTenants is the tenant of a token whose role support is not limited to one tenant.
 const AllTenants = "*"
 
+// FallbackTenant is the default tenant of a token that was created without one.
+const FallbackTenant = "default"
+
 func checkTenant(tenant string, roles Roles) error {
 	if tenant != AllTenants {
 		if err := onced.CheckTenant(tenant); err != nil {
@@ -81,6 +84,14 @@ type Credential struct {
 	Name   string // for the audit log
 	Tenant string // can be AllTenants
 	Roles  Roles
+}
+
+// DefaultTenant returns the tenant of the calls that name none.
+func (c Credential) DefaultTenant() string {
+	if c.Tenant == AllTenants {
+		return FallbackTenant
+	}
+	return c.Tenant
 }
 
 // Table contains the credentials from a tokens file. It is immutable and safe for concurrent use.

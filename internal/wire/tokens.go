@@ -4,16 +4,18 @@ import "github.com/onced/onced"
 
 // TokenCreate is the body of POST /v1/tokens.
 type TokenCreate struct {
-	Name      string   `json:"name"`
-	Roles     []string `json:"roles"`
-	Tenant    string   `json:"tenant,omitempty"`
-	ExpiresIn string   `json:"expires_in,omitempty"`
-	Token     string   `json:"token,omitempty"` // chosen by the caller, so that the call is safe to repeat
+	Name          string   `json:"name"`
+	Roles         []string `json:"roles"`
+	Tenant        string   `json:"tenant,omitempty"`
+	DefaultTenant string   `json:"default_tenant,omitempty"` // for the roles that Tenant cannot limit
+	ExpiresIn     string   `json:"expires_in,omitempty"`
+	Token         string   `json:"token,omitempty"` // chosen by the caller, so that the call is safe to repeat
 }
 
 // TokenCreated is the response of POST /v1/tokens.
 type TokenCreated struct {
-	Token string `json:"token"`
+	Token   string `json:"token"`
+	Warning string `json:"warning,omitempty"`
 	onced.APIToken
 }
 

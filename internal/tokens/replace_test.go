@@ -1,0 +1,34 @@
+package tokens
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onced/onced"
+)
+
+func TestTenantWarning(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		old, next Credential
+		cure      string // "" = no warning
+	}{
+		{"no default tenant", Credential{"old", "shop", RoleGateway}, Credential{"new", "default", RoleGateway}, "--default-tenant"},
+		{"a typo", Credential{"old", "shop", RoleGateway}, Credential{"new", "shpo", RoleGateway}, "--default-tenant"},
+		{"the same tenant", Credential{"old", "shop", RoleGateway}, Credential{"new", "shop", RoleGateway}, ""},
+		{"one of several roles", Credential{"old", "shop", RoleOperator | RoleAdmin}, Credential{"new", "*", RoleOperator | RoleSupport}, "--default-tenant"},
+		{"* means default", Credential{"old", "*", RoleGateway | RoleSupport}, Credential{"new", "default", RoleGateway}, ""},
+		{"another role", Credential{"old", "ops", RoleOperator}, Credential{"new", "default", RoleGateway}, ""},
+		{"clients", Credential{"old", "shop", RoleClient}, Credential{"new", "shpo", RoleClient}, " --tenant"},
+		{"from client to gateway", Credential{"old", "shop", RoleClient}, Credential{"new", "default", RoleGateway}, "--default-tenant"},
+		{"a role without keys", Credential{"old", "ops", RoleAdmin}, Credential{"new", "default", RoleAdmin}, ""},
+	} {
+		revoked := onced.APIToken{Name: c.old.Name, Tenant: c.old.Tenant, Roles: c.old.Roles.Names(), State: onced.APITokenRevoked}
+		for _, got := range []string{c.next.TenantWarning([]Credential{c.old}, nil), c.next.TenantWarning(nil, []onced.APIToken{revoked})} {
+			warns := strings.Contains(got, `the token old has "shop"`) && strings.HasSuffix(got, c.cure)
+			if (c.cure == "" && got != "") || (c.cure != "" && !warns) {
+				t.Errorf("%s: got %q, want the cure %q", c.name, got, c.cure)
+			}
+		}
+	}
+}
