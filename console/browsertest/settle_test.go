@@ -37,6 +37,7 @@ func TestSettle(t *testing.T) {
 	b.toggle("order-1043", "order-1044")
 	b.click("button", "Settle 2 keys…")
 	b.waitText("dialog h2", "Did these 2 operations happen?")
+	b.waitText("dialog", "The oldest key was first used")
 	b.click("dialog label", "No, none of them happened")
 	b.click("dialog button", "Cancel")
 	b.waitFor("!document.querySelector('dialog')")

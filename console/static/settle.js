@@ -1,6 +1,6 @@
 // Asks an operator what happened to operations whose outcome is unknown, and settles them.
 
-import {element, plural, time} from './dom.js';
+import {element, plural, since, time} from './dom.js';
 import {keyPath, post} from './api.js';
 import {settlingEffect} from './guards.js';
 import {isMarker, isStep, keyName, summary} from './records.js';
@@ -69,6 +69,7 @@ export function settle(records, done) {
       element('li', {}, element('code', {}, keyName(record)), ' ', element('small', {}, summary(record)),
         isStep(record) && element('small', {class: 'line'}, 'Key for the provider: ', element('code', {}, record.key)))),
       records.length > shown && element('li', {}, `and ${records.length - shown} more`)),
+    !one && timesOf(records),
     unfinished ? [
       element('p', {class: 'warning'}, 'The remaining steps will never run, and nothing undoes those that are done. To run the rest instead, ',
         operation ? 'resume it.' : 'repeat the request with its key.'),
@@ -82,6 +83,12 @@ export function settle(records, done) {
     problem, element('div', {class: 'actions'}, submit, cancel)));
   document.body.append(dialog);
   dialog.showModal();
+}
+
+// timesOf says when the keys were first used, so that those of an earlier incident do not go unnoticed.
+function timesOf(records) {
+  const times = records.map(record => record.created_at).toSorted();
+  return element('p', {}, `The oldest key was first used ${since(times[0])}, and the newest ${since(times.at(-1))}.`);
 }
 
 function field(label, input) { return element('label', {class: 'field'}, element('span', {}, label), input); }

@@ -45,6 +45,7 @@ type manyKeys struct {
 	AllTenants bool          `group:"Many keys" help:"Select keys of all tenants."`
 	Route      string        `group:"Many keys" placeholder:"ROUTE" help:"Only keys of this route, such as 'POST /charge'. onced keys list shows the routes."`
 	Prefix     string        `group:"Many keys" placeholder:"TEXT" help:"Only keys that begin with this text."`
+	Since      sinceFlag     `group:"Many keys" placeholder:"TIME" help:"Only keys that were first used since then: a duration such as 1h, or a time with its zone."`
 	OlderThan  time.Duration `group:"Many keys" placeholder:"DURATION" help:"Only keys whose outcome has been unknown for at least this long, such as 10m."`
 	From       string        `group:"Many keys" placeholder:"FILE" help:"Select keys from this file instead of the cluster: the output of 'onced keys list --output json'. For standard input, use -."`
 	DryRun     bool          `group:"Many keys" help:"Only show the selected keys."`
@@ -204,6 +205,7 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 		if err != nil {
 			return err
 		}
+		records = c.Since.leaveOutEarlier(a.Stderr, records)
 		records = c.leaveOutSteps(a, records)
 		if c.Outcome == "released" {
 			records = c.leaveOutRunning(a, records)
@@ -215,6 +217,9 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 			if err := c.review(a, records); err != nil {
 				return err
 			}
+		}
+		if c.Key == nil {
+			printSummary(a.Stderr, records)
 		}
 		if c.DryRun || len(records) == 0 {
 			return nil

@@ -88,6 +88,7 @@ func (c *keysResume) resumeMany(ctx context.Context, a *cli.App, k cli.KeyClient
 			return err
 		}
 	}
+	printSummary(a.Stderr, records)
 	if proceed, err := c.confirm(a, len(records)); !proceed {
 		return err
 	}
