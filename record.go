@@ -20,6 +20,7 @@ type Record struct {
 	Route       string // the kind of operation, such as "POST /accounts/{account}/charge"; can be ""
 	Request     string // the method and URL of the request, without its query; can be ""
 	Service     string // identifies the service that runs the operation; can be ""
+	RouteDigest string // of the gateway's route, if the state is unknown; can be ""
 	Imported    bool   // the outcome, or that it is unknown, comes from an import
 
 	OnLapse OnLapse

@@ -207,7 +207,7 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 		record.GapQuietAt = onced.Instant(r.GapQuietAt)
 	}
 	if record.State == onced.StateUnknown {
-		record.UnknownReason = unknownReason(r)
+		record.UnknownReason, record.RouteDigest = unknownReason(r), r.Digest
 	}
 	if e := r.Extra; e != nil {
 		record.Lookup, record.Step, record.Steps = e.Lookup, e.Step, r.stepNames(now)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/services"
 	"github.com/onced/onced/protect"
 )
 
@@ -19,6 +20,7 @@ type claims struct {
 	turn    chan struct{}                   // has an element during a round or a reload
 	wake    chan struct{}                   // has an element if a round is due
 	refused atomic.Pointer[map[string]bool] // the digests of the routes that the last round did not allow
+	list    atomic.Pointer[onced.RouteList] // of the last round that has succeeded
 	rounds  atomic.Int64                    // that have begun
 	judged  atomic.Bool                     // a round has succeeded
 
@@ -169,6 +171,10 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	}
 	if list, err = g.claim(ctx, list, all); err != nil {
 		return err
+	}
+	c.list.Store(&list)
+	for _, text := range services.SharedNames(&list, func(digest string) bool { return cfg.used[digest] }) {
+		warnings = append(warnings, "gateway: "+text+"; "+services.Cure)
 	}
 	was := c.denied
 	g.judge(&list, all, warnings)

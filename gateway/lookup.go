@@ -16,7 +16,7 @@ import (
 // newResolver returns the gateway's resolver. Deps must be final.
 func (g *Gateway) newResolver() *lookup.Resolver {
 	return lookup.NewResolver(lookup.Deps{
-		Settler: g.settler(), Upstream: g.upstream, Logger: g.Logger, Start: g.running.start, Done: g.running.done,
+		Settler: g.settler(), Upstream: g.upstream, Logger: g.Logger, Start: g.running.start, Done: g.running.done, Owns: g.owns,
 		Settings: func() *routes.Settings { return g.config.Load().Settings },
 		Observe:  func(route string, result lookup.Result) { g.Observe(Event{Route: route, Probe: ProbeResult(result)}) },
 	})
@@ -40,6 +40,12 @@ func (o *operation) lookUp(rec onced.Record, refusal error) (granted onced.Reser
 	q := o.query()
 	if q.AwaitsOperator(rec) || rec.ErasedAt != 0 { // The cluster would refuse to take an erased record over.
 		return onced.ReserveResult{}, adviseUnknown(refusal, 0, 0)
+	}
+	if rec.RouteDigest != "" && !o.g.owns(rec) { // Without a digest, the equal fingerprint shows that the secret is the same.
+		if o.g.logLimit.due(o.policy.Match, "other service") {
+			o.recordLog(rec).Warn("gateway: not looking up a key that may belong to another service; see docs/cluster.md#several-services")
+		}
+		return onced.ReserveResult{}, adviseWithLookup(refusal, o.policy, rec, onced.InstantOf(time.Now()))
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+q.MaxDuration())
 	defer cancel()

@@ -1665,6 +1665,7 @@ components:
         route: {type: string, description: As in the latest reserve.}
         request: {type: string, description: As in the latest reserve.}
         service: {type: string, description: As in the latest reserve.}
+        route_digest: {type: string, description: The gateway's route of an unknown attempt.}
         timeout: {$ref: '#/components/schemas/Duration', description: As in the latest reserve.}
         probe_after: {$ref: '#/components/schemas/Duration', description: As in the latest reserve.}
         on_lapse: {type: string, x-extensible-enum: [hold, retry], description: As in the first reserve. The default is `hold`.}

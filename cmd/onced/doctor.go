@@ -130,7 +130,7 @@ func printDoctorReport(w io.Writer, r doctor.Report) error {
 	}
 	t.Flush()
 	errs, warnings := findings[doctor.Error], findings[doctor.Warning]
-	for _, f := range slices.Concat(errs, warnings) {
+	for _, f := range slices.Concat(errs, warnings, findings[doctor.Note]) {
 		fmt.Fprintf(w, "\n%s: %s\n", f.Level, cli.Printable(cli.OneLine(f.Problem)))
 		if f.Fix != "" {
 			fmt.Fprintf(w, "  fix: %s\n", cli.OneLine(f.Fix))

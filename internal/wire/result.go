@@ -27,6 +27,7 @@ type recordDetails struct {
 	Route             string            `json:"route,omitzero"`
 	Request           string            `json:"request,omitzero"`
 	Service           string            `json:"service,omitzero"`
+	RouteDigest       string            `json:"route_digest,omitzero"`
 	Imported          bool              `json:"imported,omitzero"`
 	Timeout           duration          `json:"timeout,omitzero"`
 	ProbeAfter        duration          `json:"probe_after,omitzero"`
@@ -66,7 +67,7 @@ func newRecord(r onced.Record) *recordBody {
 		if r.LeaseExpiresAt == 0 { // the operation has been settled
 			lease = 0
 		}
-		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.Imported,
+		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.RouteDigest, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
@@ -89,6 +90,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	}
 	r.Fingerprint, r.Attempt, r.Token, r.Owner = d.Fingerprint, d.Attempt, onced.Token(d.Token), d.Owner
 	r.Route, r.Request, r.Service, r.UnknownReason = d.Route, d.Request, d.Service, d.UnknownReason
+	r.RouteDigest = d.RouteDigest
 	r.Timeout, r.ProbeAfter, r.OnLapse = time.Duration(d.Timeout), time.Duration(d.ProbeAfter), onced.OnLapse(d.OnLapse)
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
 	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt

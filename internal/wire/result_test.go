@@ -123,7 +123,7 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Lease, want.LeaseExpiresAt, want.ReportedUnknownAt = time.Second, at+1, at+2
 	want.Timeout, want.ProbeAfter, want.OnLapse = time.Minute, time.Hour, onced.Retry
 	want.Route, want.Request, want.Service, want.UnknownReason = "POST /{id}", "POST /7", "s", "timeout"
-	want.Imported, want.GapQuietAt = true, at+3
+	want.Imported, want.GapQuietAt, want.RouteDigest = true, at+3, "d"
 	want.Lookup, want.Step = &onced.Lookup{Name: "n", Account: "a", ByAccount: true}, &onced.Step{Name: "n", Key: "k", Scope: "s"}
 	want.Operation = &onced.Progress{Name: "n", ResumeAt: at, Stopped: onced.StoppedByAge}
 	want.Steps, want.Unfinished = []string{"a", "b"}, true

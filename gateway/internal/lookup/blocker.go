@@ -104,7 +104,7 @@ func (r *Resolver) borrowedQuery(b Blocked, rec onced.Record) *Query {
 	policy, own := b.Settings.PolicyOf(rec), outbound.TargetOf(b.Request)
 	t, ok := outbound.ParseTarget(rec.Request)
 	switch {
-	case policy == nil, rec.Tenant != b.Tenant, !ok, t.String() != rec.Request:
+	case policy == nil, rec.Tenant != b.Tenant, !ok, t.String() != rec.Request, !r.deps.Owns(rec):
 		return nil
 	case b.Settings.PolicyForLookup(rec) != policy && (t.URL.Host != own.URL.Host || !reflect.DeepEqual(t.Forwarded, own.Forwarded)):
 		return nil

@@ -16,5 +16,6 @@
 //
 //   - "Not found" settles an attempt only if it could no longer be running when the lookup began, by the cluster's clock.
 //   - "Found" counts only if the upstream does not also find a key that nobody has used.
+//   - A lookup by key goes only to the service that received the attempt (Deps.Owns).
 //   - A finding is recorded with the token of the attempt that was looked up, so it never settles a later one.
 package lookup

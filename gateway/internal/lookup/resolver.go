@@ -25,6 +25,7 @@ type Deps struct {
 	Logger   *slog.Logger
 	Settings func() *routes.Settings           // returns the active settings
 	Observe  func(route string, result Result) // is called for each lookup in the background
+	Owns     func(onced.Record) bool           // reports whether an unknown attempt went to this gateway's service
 	// Start counts a lookup in the background, so that a shutdown can wait for its Done. It returns false if a shutdown has
 	// begun.
 	Start func() bool
@@ -318,7 +319,7 @@ func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
 	cfg := r.deps.Settings()
 	var policy *routes.Policy // nil if the client's request decides, as for a duplicate
 	if request == nil {
-		if policy = cfg.PolicyForLookup(rec); policy == nil {
+		if policy = cfg.PolicyForLookup(rec); policy == nil || !r.deps.Owns(rec) {
 			return nil
 		}
 		if request = requestOf(cfg, rec); request == nil {

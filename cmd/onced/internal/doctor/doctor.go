@@ -40,12 +40,13 @@ type Level string
 const (
 	Skipped Level = "skipped" // there were no facts to check
 	OK      Level = "ok"
+	Note    Level = "note"    // a risk that can be intended, so it does not count for the report's level
 	Warning Level = "warning" // the cluster is slow or at risk
 	Error   Level = "error"   // something fails now, or operations can run twice
 )
 
 func worse(a, b Level) Level {
-	order := []Level{Skipped, OK, Warning, Error}
+	order := []Level{Skipped, OK, Note, Warning, Error}
 	return order[max(slices.Index(order, a), slices.Index(order, b))]
 }
 
@@ -101,6 +102,9 @@ func Examine(f Facts) Report {
 		c := Check{Name: check.name, Level: Skipped, Summary: "nothing was measured"}
 		check.run(&c)
 		r.Level, r.Checks = worse(r.Level, c.Level), append(r.Checks, c)
+	}
+	if r.Level == Note {
+		r.Level = OK
 	}
 	return r
 }

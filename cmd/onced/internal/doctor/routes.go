@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/services"
 )
 
 // checkRoutes examines the routes that gateways have announced, both inside the nodes and standalone.
@@ -39,6 +40,9 @@ func (f *Facts) checkRoutes(c *Check) {
 	}
 	for _, s := range l.Doubtful() {
 		c.add(Warning, l.ExplainDoubt(s), "")
+	}
+	for _, text := range services.SharedNames(l, func(string) bool { return true }) {
+		c.add(Note, text, services.Cure)
 	}
 	fix := fmt.Sprintf("set service in the gateway block, such as service: payments, with one name for all gateways of a service, and send SIGHUP; "+
 		"that hides no keys, and this warning ends within %.0f seconds", onced.ClaimMemory.Seconds())

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/onced/onced/internal/provider"
+)
+
+// TestSharedNameOfOrders starts two services that both have an order 7, and applies the cure in docs/cluster.md.
+func TestSharedNameOfOrders(t *testing.T) {
+	t.Parallel()
+	g, node := newGuide(t), startNode(t, nil)
+	g.exports = "export ONCED_NODES=" + node.api
+	start := func(name, pays string) *process {
+		service, err := provider.New("127.0.0.1:0", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { service.Close() })
+		return startService(t, node, name, service.URL(), "match: 'POST /orders/{order}/pay', "+strings.TrimSpace(pays))
+	}
+	cured := g.settings("pays: {name: tickets")
+	shared := strings.Replace(cured, "name: tickets, ", "", 1)
+	shop, tickets := start("shop", shared), start("tickets", shared)
+	tickets.waitLine(t, "share the name", "its own name")
+	out := g.run(1, "onced doctor", `note: two services share the name "payment"`, "doctor", "doctor || true")
+	wantFields(t, out, "routes note")
+
+	tickets.cmd.Process.Kill()
+	for i, gateway := range []*process{shop, start("tickets", cured)} {
+		for click, want := range []string{`"charge"`, "guard_already_done"} {
+			pay := fmt.Sprintf("curl -s -X POST %s/orders/7/pay -H 'X-Account: ann' -H 'Idempotency-Key: %d-%d'", gateway.gateway, i, click)
+			if out, _ := g.shell(1, pay); !strings.Contains(out, want) {
+				t.Errorf("%s: want %s in %s", pay, want, out)
+			}
+		}
+	}
+	wantFields(t, g.run(1, "onced doctor", "", "doctor", "doctor || true"), "routes ok")
+}
+
+// startService starts a gateway with one route, and waits until it is ready.
+func startService(t *testing.T, node *process, name, upstream, route string) *process {
+	const config = "gateway: {service: %s, addr: '127.0.0.1:0', upstream: '%s', account: 'header:X-Account', routes: [{%s}]}\n"
+	gateway := startGateway(t, node.api, writeFile(t, fmt.Sprintf(config, name, upstream, route)))
+	waitReady(t, gateway.api)
+	return gateway
+}
+
+// TestLookupStaysInItsService sends requests for one host and one order to the gateways of two services.
+func TestLookupStaysInItsService(t *testing.T) {
+	t.Parallel()
+	g, node := newGuide(t), startNode(t, nil)
+	const route = "match: 'POST /orders/{order}/refund', labels: {order: 'path:order'}, once_per: order, lookup: 'GET /refunds/{key}'"
+	var refunds atomic.Int64
+	failing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			refunds.Add(1)
+		}
+		w.WriteHeader(http.StatusBadGateway)
+	}))
+	defer failing.Close()
+	other, requests := countingUpstream(t)
+	refund := func(gateway *process, key, want string) {
+		t.Helper()
+		const curl = "curl -si -X POST %s/orders/7/refund -H 'Host: shop.example' -H 'X-Account: ann' -H 'Idempotency-Key: %s'"
+		if out, _ := g.shell(1, fmt.Sprintf(curl, gateway.gateway, key)); !strings.Contains(out, want) {
+			t.Errorf("%s: want %s in %s", key, want, out)
+		}
+	}
+	a := startService(t, node, "a", failing.URL, route)
+	refund(a, "first", "502")
+	b := startService(t, node, "b", other, route)
+	refund(b, "second", `"guard_outcome_unknown"`)
+	refund(b, "first", `"outcome_unknown"`)
+	refund(a, "first", `"outcome_unknown"`)
+	if refunds.Load() != 1 || requests.Load() != 0 {
+		t.Errorf("got %d refunds, and %d requests at the other service", refunds.Load(), requests.Load())
+	}
+}
+
+// TestTwoClustersOnThreeMachines follows the checklist twice, the second time with the settings in docs/cluster.md.
+func TestTwoClustersOnThreeMachines(t *testing.T) {
+	t.Parallel()
+	a, b := newGuide(t), newGuide(t)
+	b.network = a.network
+	a.setUpNodes()
+	for _, prefix := range []string{"onced secret secret", "onced token new --tenant ops", "onced token new --tenant shop", "tail "} {
+		b.run(1, prefix, "")
+	}
+	settings := b.settings("data_dir:")
+	for line := range strings.Lines(b.settings("cluster_addr: 0.0.0.0:8491")) {
+		name, _, _ := strings.Cut(line, ":")
+		settings = regexp.MustCompile(`(?m)^`+name+`:.*\n`).ReplaceAllString(settings, line)
+	}
+	for machine := 1; machine <= 3; machine++ {
+		b.write(machine, "/etc/onced/onced.yaml", settings)
+		b.nodes[machine] = b.start(machine, serveNode)
+	}
+	b.token, _, _ = strings.Cut(readFile(t, b.dir+"/alice.txt"), "\n")
+	b.exports = strings.ReplaceAll(b.command("export ONCED_NODES"), ":8480", ":8490") + " ONCED_TOKEN=" + b.token
+	b.waitFor("onced status --ready && onced status")
+	for _, g := range []*guide{a, b} { // The same key is new in both.
+		(&operator{node: g.nodes[1], token: g.token}).leaveUnknown(t, "acme", "", "POST /charge", 1)
+	}
+	if out, err := b.shell(1, "ONCED_TOKEN="+a.token+" onced keys list --all-tenants"); err == nil {
+		t.Errorf("the token of the other cluster works: %s", out)
+	}
+}
