@@ -1892,6 +1892,7 @@ components:
         route: {type: string}
         request: {type: string}
         service: {type: string}
+        route_digest: {type: string}
         timeout: {$ref: '#/components/schemas/Duration'}
         probe_after: {$ref: '#/components/schemas/Duration'}
         on_lapse: {type: string}
