@@ -93,7 +93,7 @@ func (a *namedAttempt) run(ctx context.Context, t *task, fn func(context.Context
 			done <- err
 		}()
 		defer recoverAsError(&err, t.Log)
-		response, err = fn(inner)
+		runInside(inner, func(ctx context.Context) { response, err = fn(ctx) })
 	}()
 	select {
 	case err := <-done:

@@ -47,10 +47,14 @@ func finder[T any](lookup func(context.Context, Question) (T, error), encode fun
 		if adjust != nil {
 			adjust(&question)
 		}
-		found, err := lookup(ctx, question)
+		var found T
+		var err error
+		runInside(ctx, func(ctx context.Context) { found, err = lookup(ctx, question) })
 		switch {
-		case errors.Is(err, ErrNotExecuted):
+		case isOwn(err, ErrNotExecuted), isOwn(err, ErrNotFound):
 			return nil, ErrNotFound
+		case isInner(err):
+			return nil, errors.New(err.Error()) // It can wrap ErrNotFound.
 		case err != nil:
 			return nil, err
 		}

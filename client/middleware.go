@@ -123,6 +123,7 @@ type operation struct {
 	cancel      context.CancelCauseFunc // ends the handler's context
 	returned    atomic.Bool             // the handler has returned, and only its response remains to be stored
 	innerWaits  atomic.Bool             // a guard has advised the handler's last call of Once to wait
+	innerStatus atomic.Int64            // of the last error of an inner call, other than the refusal of a guard, or 0
 	warned      bool                    // Options.Lost was called; only used by the goroutine that renews the lease
 }
 
@@ -368,7 +369,7 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 		o.notifyEnded(e)
 		o.recordOnly(e)
 	}()
-	next.ServeHTTP(held, request)
+	runInside(request.Context(), func(ctx context.Context) { next.ServeHTTP(held, request.WithContext(ctx)) })
 	o.returned.Store(true)
 	if held.streaming {
 		o.endEvents(&held.recorder, context.Cause(ctx))

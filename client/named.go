@@ -170,7 +170,8 @@ func (o *Operation[In, Out]) newTask(key string, call onced.Call, once OnceOptio
 // The end of ctx does not reach the function. Call then returns onced.CodePending, and the attempt continues.
 // In a handler, pass the error to [WriteError]. If its clients use [Send], also set the header Idempotency-Replayed to false,
 // which tells them that the route is protected.
-func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, input In) (Out, error) {
+func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, input In) (_ Out, err error) {
+	defer func() { err = markInner(ctx, err) }()
 	defer hold(o.keeper, &o.active)()
 	claim(ctx)
 	var none Out

@@ -103,8 +103,10 @@ func RegisterLookupWithDeclines[T any](ctx context.Context, keeper onced.Keeper,
 // it unknown. If onced refuses the call or cannot store the result, the error is an *onced.Problem. Its advice is
 // onced.RetryStop as soon as only an operator can settle the key.
 //
-// If fn returns the refusal of a guard from an inner call of Once, it may have had other effects, so the error is
+// If fn returns ErrNotExecuted or a problem from an inner call, it may have had other effects, so the error is
 // onced.CodeOutcomeUnknown. If it has had none, return errors.Join(ErrNotExecuted, err). In a handler, use WriteRefusal.
+// An inner call wraps these errors, so test them with errors.Is or errors.As. In another goroutine, it is only recognized
+// if its context derives from that of fn.
 //
 // The end of ctx reaches fn, but does not interrupt the calls to the cluster. If a shutdown cancels ctx, pass
 // context.WithoutCancel(ctx), so that running operations can finish.
@@ -120,13 +122,12 @@ func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(c
 		err = errors.New("the function is nil")
 	}
 	if err != nil {
-		return none, fmt.Errorf("client: Once: %w", err)
+		return none, markInner(ctx, fmt.Errorf("client: Once: %w", err))
 	}
 	t.notifier = &notifier{keeper, o.OnUnknown, t.Log, o.Account, t.Request.ID}
 	result, err := perform(ctx, t, fn, o.Declined)
-	err = t.ownError(err)
 	noteRefusal(ctx, err)
-	return result, err
+	return result, markInner(ctx, err)
 }
 
 func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) {

@@ -41,6 +41,9 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 	reason := protect.UnknownReason("the handler", r.status, r.sent)
 	if !reported {
 		outcome = o.Outcome(r.status)
+		if o.passesOnInner(r.status, outcome) {
+			outcome = Unknown
+		}
 	}
 	declines := !reported && outcome == Executed && declinesByStatus(r.status)
 	if declines && o.releasesDecline() {

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -25,12 +24,17 @@ func WriteRefusal(w http.ResponseWriter, r *http.Request, err error) bool {
 
 // WriteError responds with an error of [Operation.Call]. An *onced.Problem is sent as JSON, with the headers that Middleware
 // would send, and without its record or cause. Any other error can contain private data, so it becomes a plain 500.
+// Behind Middleware, the outcome of the request becomes unknown, because its handler may have had an effect before the call.
 func WriteError(w http.ResponseWriter, err error) {
 	if _, ok := errors.AsType[*onced.Problem](err); !ok {
 		http.Error(w, http.StatusText(http.StatusInternalServerError), http.StatusInternalServerError)
 		return
 	}
-	wire.WriteProblem(w, publicProblem(w.Header(), err), 0)
+	p := publicProblem(w.Header(), err)
+	if isInner(err) {
+		w.Header().Set(protect.OutcomeHeader, "unknown")
+	}
+	wire.WriteProblem(w, p, 0)
 }
 
 // publicProblem returns the problem that the client of a service gets for err, and sets its headers in h.
@@ -50,15 +54,6 @@ func publicProblem(h http.Header, err error) *onced.Problem {
 	}
 	p.Record = nil // The client must not see the token.
 	return &p
-}
-
-// ownError returns the error of a call of Once. If its function has failed with an inner refusal, the caller must not
-// conclude that nothing has run.
-func (t *task) ownError(err error) error {
-	if t.held.Token == 0 || t.ending.Outcome != Unknown || !onced.CodeOf(err).IsGuard() {
-		return err
-	}
-	return fmt.Errorf("%w The function failed: %w", notStored(t.Request, protect.Result{}, true, t.recordFor), err)
 }
 
 // noteRefusal tells the protected request around a call of Once, if any, whether the call has to wait for a guard.

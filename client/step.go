@@ -52,6 +52,7 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context, Atte
 	if s == nil {
 		return result, fmt.Errorf("client: step %q is not in an operation with steps; set the option Steps, and pass on the operation's context", name)
 	}
+	defer func() { err = markInnerStep(ctx, err) }()
 	if err := s.begin(name); err != nil {
 		return result, err
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -41,7 +40,8 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 		return replay[T](t, granted.Record.Response)
 	}
 	result, err := t.run(ctx, granted, func(ctx context.Context, a Attempt) (response *onced.Response, err error) {
-		if value, err = fn(ctx, a); err != nil {
+		runInside(ctx, func(ctx context.Context) { value, err = fn(ctx, a) })
+		if err != nil {
 			return nil, err
 		}
 		return responseToStore(value, declined, t), nil
@@ -145,7 +145,7 @@ func (t *task) run(ctx context.Context, granted onced.ReserveResult, fn func(con
 	case stop != nil:
 		return result, stop.forCaller()
 	case err != nil || result.Recorded || result.Other != nil:
-		return result, err
+		return result, t.ownError(err)
 	}
 	return result, notStored(r, result, final, t.recordFor)
 }
@@ -155,7 +155,7 @@ func endingAfter(response *onced.Response, err error) protect.Ending {
 	switch {
 	case err == nil:
 		return protect.Ending{Outcome: Executed, Response: response}
-	case errors.Is(err, ErrNotExecuted):
+	case isOwn(err, ErrNotExecuted):
 		return protect.Ending{Outcome: NotExecuted}
 	}
 	return protect.Ending{Outcome: Unknown, Reason: fmt.Sprintf("the function failed: %.200s", err)}

@@ -1,0 +1,120 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"runtime"
+	"slices"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// This file makes an error speak only for its own operation. ErrNotExecuted or the advice of an inner call says nothing
+// about what the code around that call has done before it.
+
+// innerError is an error that has left a call inside other protected code.
+type innerError struct{ error }
+
+func (e *innerError) Unwrap() error { return e.error }
+
+func isInner(err error) bool {
+	_, ok := errors.AsType[*innerError](err)
+	return ok
+}
+
+type depthKey struct{}
+
+// contextDepth returns how many calls of runInside have led to ctx.
+func contextDepth(ctx context.Context) int {
+	depth, _ := ctx.Value(depthKey{}).(int)
+	return depth
+}
+
+// runInside runs a user's function, step, lookup, or handler.
+//
+//go:noinline
+func runInside(ctx context.Context, fn func(context.Context)) {
+	fn(context.WithValue(ctx, depthKey{}, contextDepth(ctx)+1))
+}
+
+// stackDepth returns how many calls of runInside this goroutine is in. It reveals an inner call with an unrelated context.
+func stackDepth() (depth int) {
+	name := runtime.FuncForPC(reflect.ValueOf(runInside).Pointer()).Name()
+	stack := make([]uintptr, 1024)
+	for _, pc := range stack[:runtime.Callers(0, stack)] {
+		if runtime.FuncForPC(pc-1).Name() == name {
+			depth++
+		}
+	}
+	return depth
+}
+
+// markInnerStep is like markInner, but leaves the error of a step unchanged for its own operation.
+func markInnerStep(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	if outer, _ := ReservationOf(ctx); outer.Scope == onced.StepScope || stackDepth() > contextDepth(ctx) {
+		return markInner(ctx, err)
+	}
+	return err
+}
+
+// markInner returns the error with which a call ends. It wraps only those that the code around the call could take for
+// its own, so that all others can be compared with ==.
+func markInner(ctx context.Context, err error) error {
+	p, isProblem := errors.AsType[*onced.Problem](err)
+	speaks := isProblem || errors.Is(err, ErrNotExecuted) || errors.Is(err, ErrNotFound)
+	if !speaks || contextDepth(ctx)+stackDepth() == 0 {
+		return err
+	}
+	if isProblem && p.Code.IsGuard() {
+		s, _ := ctx.Value(stepsKey{}).(*steps)
+		if s != nil && !errors.Is(err, ErrNotExecuted) { // The records of the steps say what has happened.
+			return err
+		}
+	} else if o, ok := ctx.Value(operationKey{}).(*operation); ok {
+		o.innerStatus.Store(int64(onced.CodeOf(err).Info().Status))
+	}
+	return &innerError{err}
+}
+
+// isOwn is like errors.Is, but it ignores the errors of inner calls.
+func isOwn(err, target error) bool {
+	if !isInner(err) {
+		return errors.Is(err, target)
+	}
+	if e, ok := err.(interface{ Is(error) bool }); ok && e.Is(target) && !errors.Is(errors.Unwrap(err), target) {
+		return true
+	}
+	switch e := err.(type) {
+	case *innerError:
+		return false
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), func(part error) bool { return isOwn(part, target) })
+	}
+	return isOwn(errors.Unwrap(err), target)
+}
+
+// ownError returns the error of a call or a step. If its function has failed with the error of an inner call, the
+// caller must not conclude that nothing has run. A problem with a record is from such a call even without a mark.
+func (t *task) ownError(err error) error {
+	if err == nil || t.ending.Outcome != Unknown {
+		return err
+	}
+	if p := onced.AsProblem(err); !isInner(err) && !p.Code.IsGuard() && p.Record == nil {
+		return err
+	}
+	return withCause(notStored(t.Request, protect.Result{}, true, t.recordFor), err)
+}
+
+// passesOnInner reports whether a handler's response can stand for the error of an inner call.
+func (o *operation) passesOnInner(status int, outcome Outcome) bool {
+	inner := int(o.innerStatus.Load())
+	if inner == 0 {
+		return false
+	}
+	return status == inner || outcome == NotExecuted
+}
