@@ -91,9 +91,16 @@ class OncedError extends Error {
   }
 }
 
+/** When errors were created, and when they left a call, by a counter. All copies of this file share it; see nesting.cjs. */
+const errorTimes = process[Symbol.for('onced.errors')] ??= { now: 0, created: new WeakMap(), left: new WeakMap() }
+
 /** The function of Client.once throws NotExecuted to say that nothing happened, so that it can run again. */
 class NotExecuted extends Error {
   name = 'NotExecuted'
+  constructor(...args) {
+    super(...args)
+    errorTimes.created.set(this, errorTimes.now)
+  }
 }
 
 /** Returns the error for the first client. canChange says whether a retry can find out more. */
@@ -1249,6 +1256,76 @@ function declines({ status, headers = [] }) {
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
 }
 
+// ---- nesting.cjs ----------------------------------------------------------------------------------------------------
+//
+// An error speaks only for its own operation.
+//
+// A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
+// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
+// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
+// its call, because unrelated calls can share such a constant.
+
+/** @type {AsyncLocalStorage<Frame>} shared by all copies of this file */
+const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new AsyncLocalStorage()
+
+/** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
+const throwers = new WeakMap()
+
+/** Frame is one run of a user's function, step, lookup, or handler. */
+class Frame {
+  began = ++errorTimes.now
+  /** @type {WeakMap<object, boolean>} true for the errors of its inner calls, and false for those of its own steps */
+  errors = new WeakMap()
+  /** @type {Set<number>} of the former */
+  statuses = new Set()
+  /** It is a protected handler without steps, and has not responded yet. */
+  mayHaveEffect = false
+
+  /** @type {(error: any) => boolean} reports whether an error is from an inner call */
+  isInner(error) {
+    if (!speaksForCall(error)) return false
+    return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
+  }
+
+  /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
+  async run(fn, canChange) {
+    this.began = ++errorTimes.now
+    try {
+      return await frames.run(this, fn)
+    } catch (cause) {
+      throw this.isInner(cause) ? Object.assign(outcomeUnknown(canChange), { cause }) : cause
+    }
+  }
+}
+
+/** @type {(error: any) => boolean} The refusal of a guard has its own rules; see afterPossibleEffect. */
+function speaksForCall(error) {
+  if (isGuardRefusal(error)) return false
+  return error instanceof NotExecuted || ['NotExecuted', 'OncedError'].includes(error?.name)
+}
+
+/**
+ * Runs a call or a step, and notes the error that leaves it.
+ * @param {() => Promise<unknown>} call
+ * @param {Frame} [owner] of the step
+ * @returns {Promise<unknown>}
+ */
+async function noteError(call, owner) {
+  const began = ++errorTimes.now
+  try {
+    return await call()
+  } catch (/** @type {any} */ error) {
+    if (!speaksForCall(error)) throw error
+    const isShared = Number(errorTimes.created.get(error)) < began
+    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
+    const outer = frames.getStore()
+    outer?.errors.set(error, true)
+    if (owner) owner.errors.set(error, false)
+    else outer?.statuses.add(error.status)
+    throw error
+  }
+}
+
 // ---- fetched.cjs ----------------------------------------------------------------------------------------------------
 //
 // A standard Response as the result of a function.
@@ -2058,6 +2135,7 @@ const stepWithoutSteps = async () => {
 class Operation {
   token = 0 // 0 while there is no reservation
   attempt = 0
+  frame = new Frame() // of its function or handler
   wouldRefuse = '' // the refusal of a guard that the reserve has ignored
   #ignoresGuards = false // The operation runs in any case, or has already run.
   seed = '' // of the keys of its steps
@@ -2656,6 +2734,8 @@ function errorResponse(error) {
     error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
   }
   const { body, ...init } = problem(error)
+  const handler = throwers.get(error) ?? frames.getStore()
+  if (handler?.mayHaveEffect) init.headers['onced-outcome'] = 'unknown'
   return new Response(body, init)
 }
 
@@ -2819,7 +2899,8 @@ class Lookup {
     if (background) timer.unref()
     background?.addEventListener('abort', abort)
     try {
-      const found = await Promise.race([aborted, this.find({ key, account, request, attempt, signal })])
+      const finding = new Frame().run(() => this.find({ key, account, request, attempt, signal }))
+      const found = await Promise.race([aborted, finding])
       if (found === null) return { answer: { outcome: 'not_executed' } }
       const flaw = flawOfFinding(found)
       if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)
@@ -3114,7 +3195,7 @@ class SteppedOperation extends Operation {
     } catch (error) {
       throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
     }
-    const running = this.runStep(step, name, fn)
+    const running = noteError(() => this.runStep(step, name, fn), this.frame)
     this.#running.add(running)
     return running.finally(() => this.#running.delete(running))
   }
@@ -3126,18 +3207,18 @@ class SteppedOperation extends Operation {
    * @returns {Promise<unknown>}
    */
   async runStep(step, name, fn) {
+    const canChange = Boolean(step.settings.lookup) || step.settings.onLapse === 'retry'
     let hasThrown = false
     try {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
         this.#hasStarted = true
         try {
-          return await fn({ key, attempt, token, signal })
+          return await step.frame.run(() => fn({ key, attempt, token, signal }), canChange)
         } catch (error) {
           hasThrown = true
           if (error instanceof NotExecuted) await this.beforeRelease(step)
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
           if (!isUnknown) throw error
-          const canChange = Boolean(step.settings.lookup)
           throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, canChange),
             { token, problem: outcomeUnknown(canChange) })
         }
@@ -3909,7 +3990,9 @@ function registerOperation(client, name, fn, options) {
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
   if (resumes === undefined) warnIfServerless(client.log)
-  return Object.assign((/** @type {Parameters<typeof call>} */ ...args) => (servingFor(registration).call ?? call)(...args), { close: registration.close })
+  /** @type {typeof call} */
+  const callLatest = (...args) => noteError(() => (servingFor(registration).call ?? call)(...args))
+  return Object.assign(callLatest, { close: registration.close })
 }
 
 // ---- once.cjs -------------------------------------------------------------------------------------------------------
@@ -3931,7 +4014,7 @@ const registeredAs = Symbol.for('onced.lookup')
  * @param {{ request?: unknown, account?: unknown }} options
  * @returns {Promise<unknown>}
  */
-async function runOnce(client, key, fn, { request = null, account, ...options } = {}) {
+async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
   checkFunction('once', fn)
   const settings = readOperationOptions(options, onceOptions)
   const subject = readSubject(settings)
@@ -3952,8 +4035,13 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
     })
   }
   const id = { key, account: accountOf(account), subject, payment, ...identifyValue(request) }
-  return runCall(() => perform(newOperation(client, settings, id), fn))
+  const operation = newOperation(client, settings, id)
+  const canChange = operation.canRecover || settings.onLapse === 'retry'
+  return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))
 }
+
+/** @type {typeof performOnce} */
+const runOnce = (...args) => noteError(() => performOnce(...args))
 
 /**
  * Starts background lookups with a function, and returns the value for the option lookup of once.
@@ -5302,6 +5390,8 @@ class Watch {
   isCutOff = false // An error has interrupted the response.
   refusal // of a guard, which the handler has thrown
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
+  frame // of a protected handler
+  #threwInner = false // An error handler would take the error of an inner call for that of the handler.
   #errors = new Set()
   #isBlind = false // The framework can handle an error unseen.
   call
@@ -5379,6 +5469,7 @@ class Watch {
     this.hasStarted = this.#mayStore = this.#mayConflict = true
     this.#surprises = []
     this.refusal = undefined
+    this.#threwInner = false
   }
 
   /**
@@ -5394,11 +5485,13 @@ class Watch {
     this.#report = this.response.getHeader('onced-outcome')
     if (this.#errors.has(error)) return
     this.#errors.add(error)
+    this.#threwInner ||= !this.#report && this.frame?.isInner(error)
     this.isCutOff ||= this.#held.status > 0
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
     this.#onlyLogin ||= !isGuard
     this.refusal = [...causesOf(error)].find(isGuardRefusal) ?? this.refusal
+    if (this.refusal) throwers.set(this.refusal, this.frame)
     this.#mayConflict &&= isRefusal || isHTTPError(error) || isGuardRefusal(error)
     this.#mayStore &&= this.refusal?.retry !== 'same_key' // The advice to wait must not become a final result.
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
@@ -5431,6 +5524,8 @@ class Watch {
    * @returns {string}
    */
   outcome(status, report = this.#report) {
+    if (this.#threwInner && String(report) !== 'executed') return 'unknown'
+    if (report === undefined && this.frame?.statuses.has(status)) return 'unknown'
     const outcome = outcomeOf(status, report)
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
@@ -7350,8 +7445,11 @@ async function run(call, operation, settings) {
   const held = new HeldResponse(call, settings.maxResponse)
   if (settings.steps) held.isStopped = () => operation.stoppedBy
   held.watch.hasOncePer = Boolean(call.match?.rule.oncePer || operation.id.payment) && !settings.steps
+  const frame = held.watch.frame = operation.frame
+  frame.mayHaveEffect = !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
+    frame.mayHaveEffect = false
     clearTimeout(timer)
     shutdown.begin(held)
     finish(call, held, operation, settings)
@@ -7362,7 +7460,7 @@ async function run(call, operation, settings) {
   request.onced = operation.reservation()
   protectors.set(req, [...protectors.get(req) ?? [], operation])
   try {
-    return await held.watch.run()
+    return await frames.run(frame, () => held.watch.run())
   } catch (error) {
     // Only Koa responds to an error that arrives here.
     if (call.framework !== 'koa' && !held.isComplete) giveUp('the handler threw an error')
@@ -7400,4 +7498,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.b2227e2e0ab39144')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.f5d98b5feaa97722')] ??= module.exports

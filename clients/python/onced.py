@@ -281,6 +281,9 @@ def _in_seconds(options: dict[str, Any]) -> dict[str, Any]:
 # ----------------------------------------------------------------------------------------------------------------
 # Errors.
 
+_ticks = itertools.count(1)  # orders the events of nested calls
+_created: dict[int, int] = {}  # the tick of each NotExecuted, by its id, so that a copy does not inherit it
+
 CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
     "idempotency_key_required": (400, "fix", "An idempotency key is required"),
     "idempotency_key_invalid": (400, "fix", "The idempotency key is invalid"),
@@ -376,6 +379,11 @@ class _GuardInside(OncedError):
 
 class NotExecuted(Exception):
     """Says that an operation had no effect, so that its key can be used again."""
+
+    def __init__(self, *args: Any, **named: Any) -> None:
+        super().__init__(*args, **named)
+        _created[id(self)] = next(_ticks)
+        weakref.finalize(self, _created.pop, id(self), None)
 
 
 class _Unprotected(Exception):
@@ -836,6 +844,71 @@ class _Callbacks:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# An error speaks only for its own operation.
+#
+# A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before. Two
+# things reveal where it comes from: the context, and the time at which it has left its call. A thread or a queue can lose
+# the context. The time proves less for an error that is older than its call, because unrelated calls can share a constant.
+
+_current: contextvars.ContextVar[Any] = contextvars.ContextVar("onced_operation", default=None)
+_frame: contextvars.ContextVar[_Frame | None] = contextvars.ContextVar("onced_frame", default=None)
+
+
+class _Frame:
+    """One run of a user's function, step, lookup, or handler. That of a handler is found through _current."""
+
+    def __init__(self) -> None:
+        self.began = next(_ticks)
+        self.inner = weakref.WeakValueDictionary[int, BaseException]()  # the errors of its inner calls, by their id
+        self.statuses: set[int] = set()  # of these errors
+        self.own: list[BaseException] = []  # the errors of its steps
+
+    def __enter__(self) -> None:
+        self.began = next(_ticks)
+        self.outer = _frame.get()
+        _frame.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        _frame.set(self.outer)
+
+    def is_inner(self, error: BaseException) -> bool:
+        """Reports whether an error is from an inner call, which can have run in a pool of processes."""
+        if error in self.own:
+            return False
+        process, left = vars(error).get("_onced_left", (os.getpid(), 0))
+        return id(error) in self.inner or left > self.began or process != os.getpid()
+
+
+class _NotingError:
+    """Surrounds a call, or a step of owner, and notes the error that leaves it. A guard's refusal has its own rules."""
+
+    def __init__(self, owner: _Frame | None = None) -> None:
+        self.owner = owner
+
+    def __enter__(self) -> None:
+        self.began = next(_ticks)
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if not isinstance(error, (NotExecuted, OncedError)) or _is_guard_refusal(error):
+            return
+        fields = vars(error)
+        process, left = fields.get("_onced_left", (os.getpid(), 0))
+        if _created.get(id(error), self.began) >= self.began or process != os.getpid():
+            left = next(_ticks)
+        elif threading.current_thread() is not threading.main_thread():  # It can work for any code that began earlier.
+            left = max(left, self.began)
+        fields["_onced_left"] = os.getpid(), left
+        if self.owner:
+            self.owner.own.append(error)
+        handler = _current.get()
+        for outer in _frame.get(), handler and handler.watch:
+            if outer and outer is not self.owner:
+                outer.inner[id(error)] = error
+                if isinstance(error, OncedError):
+                    outer.statuses.add(error.status)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Headers, and responses as the cluster stores them.
 
 
@@ -920,9 +993,6 @@ def _decode_response(response) -> tuple:
 # ----------------------------------------------------------------------------------------------------------------
 # Exceptions that a framework turns into responses.
 
-_current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", default=None)
-
-
 # The errors with which a handler chooses its response.
 _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
                 "werkzeug.exceptions.HTTPException", "rest_framework.exceptions.APIException",
@@ -931,10 +1001,12 @@ _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.Reques
 _STATUS_FIELDS = "status", "status_code", "http_status"
 
 
-class _Watch:
+class _Watch(_Frame):
     """What has happened inside the framework during an operation. The hooks below report it."""
 
     def __init__(self) -> None:
+        super().__init__()
+        self.raised_inner = False  # An error handler would take the error of an inner call for that of the handler.
         self.started: bool | None = None  # whether the handler has started, or None if no hook can tell
         self.code: Any = None  # of a handler whose decorators run before it starts
         self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
@@ -961,7 +1033,9 @@ class _Watch:
 
     def note(self, error: BaseException) -> None:
         """Notes an exception."""
-        if isinstance(error, NotExecuted):
+        if self.is_inner(error):
+            self.raised_inner = True
+        elif isinstance(error, NotExecuted):
             return
         causes = _causes(error)
         frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
@@ -2567,15 +2641,20 @@ class _Finder:
         limit = _seconds("within", asked["within"])
         question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
                             Signal(time.monotonic() + limit))
+        frame = _Frame()
 
         def call() -> Any:
+            _frame.set(frame)  # This can be another thread.
             return self.function(question)
 
         try:
             try:
-                found = (self.callbacks.call((account, question.key), call, limit, loop) if self.callbacks
-                         else _call_here(call, limit, loop))
-            except NotExecuted:
+                with frame:
+                    found = (self.callbacks.call((account, question.key), call, limit, loop) if self.callbacks
+                             else _call_here(call, limit, loop))
+            except NotExecuted as error:
+                if frame.is_inner(error):
+                    raise
                 found = NOT_FOUND
             if question.signal.is_set():
                 raise TimeoutError(f"the lookup took more than {limit:g} seconds")
@@ -3199,8 +3278,15 @@ def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str]
 
 
 def _own_error(operation: Operation, error: BaseException) -> BaseException:
-    """Returns what once raises after its function has raised an error. Its caller would take an inner refusal for its
+    """Returns what once raises after its function has raised an error. Its caller would take an inner error for its
     own, which says that nothing has run."""
+    if operation.watch.is_inner(error):
+        own = OncedError("outcome_unknown", "an inner call has failed, and the operation may have had an effect before it",
+                         retry="stop")
+        if operation.can_change():
+            own.retry, own.retry_after = "same_key", 1
+        own.__cause__ = error
+        return own
     if not isinstance(error, OncedError) or not _is_guard_refusal(error):
         return error
     if operation.has_steps and not operation.follows_another() and not operation.stopped:
@@ -3232,7 +3318,8 @@ def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) ->
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        result = _result_of(operation, function(*operation.start()))
+        with operation.watch:
+            result = _result_of(operation, function(*operation.start()))
     except BaseException as error:
         own = _own_error(operation, error)
         operation.fail(own)
@@ -3248,10 +3335,11 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        work, limit = function(*operation.start()), operation.signal.remaining()
-        if limit is not None and inspect.isawaitable(work):
-            work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
-        result = _result_of(operation, await _awaited(work))
+        with operation.watch:
+            work, limit = function(*operation.start()), operation.signal.remaining()
+            if limit is not None and inspect.isawaitable(work):
+                work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
+            result = _result_of(operation, await _awaited(work))
         if operation.options.get("steps"):
             await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
     except BaseException as error:
@@ -3459,7 +3547,7 @@ class _OperationWithSteps(_SettlingOperation):
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
              on_lapse: str = "hold", timeout: float | str | None = None,
              declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Any:
-        with self.taking(name):
+        with _NotingError(self.watch), self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
@@ -3472,7 +3560,7 @@ class _OperationWithSteps(_SettlingOperation):
               declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
-            with self.taking(name, awaited=True):
+            with _NotingError(self.watch), self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
                     _refuse_transaction(name, await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
@@ -4771,26 +4859,28 @@ class _Registration(_Polling):
     # Calls
 
     def call(self, key: Any, value: Any, account: Any) -> Any:
-        attempt = self.new_call(key, value, account)
-        _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
-        with _shared(_Attempts).tracking(attempt):
-            if stored := self.take(attempt, self.wait):
-                return _replayed_call(stored)
-            attempt.run()
-            return attempt.result()
+        with _NotingError():
+            attempt = self.new_call(key, value, account)
+            _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
+            with _shared(_Attempts).tracking(attempt):
+                if stored := self.take(attempt, self.wait):
+                    return _replayed_call(stored)
+                attempt.run()
+                return attempt.result()
 
     async def call_async(self, key: Any, value: Any, account: Any) -> Any:
-        _loop.set(_running_loop())
-        if not self.has_loop():
-            self.loop, self.loop_pid = _running_loop(), os.getpid()
-        attempt = self.new_call(key, value, account)
-        _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
-        with _shared(_Attempts).tracking(attempt):
-            if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
-                    None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
-                return _replayed_call(stored)
-            await attempt.run_async()
-        return attempt.result()
+        with _NotingError():
+            _loop.set(_running_loop())
+            if not self.has_loop():
+                self.loop, self.loop_pid = _running_loop(), os.getpid()
+            attempt = self.new_call(key, value, account)
+            _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
+            with _shared(_Attempts).tracking(attempt):
+                if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
+                        None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
+                    return _replayed_call(stored)
+                await attempt.run_async()
+            return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
         if _is_nobody(account) or _account_name(account).strip() in ("", "None"):
@@ -5480,7 +5570,8 @@ class Client:
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
         _warn_of_transaction(self, self.log, _name_of(function))
-        return _run(self._begin(key, function, request, scope, account, wait, options), function)
+        with _NotingError():
+            return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
     def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
                declined: Callable[[Any], Any] | None = None) -> Lookup:
@@ -5735,8 +5826,9 @@ class AsyncClient:
             options["lookup"]._poller.use()
         _warn_of_transaction_async(self._client, self._client.log, _name_of(function))
         begin = functools.partial(self._client._begin, is_async=True)
-        operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
-        return await _run_async(operation, function)
+        with _NotingError():
+            operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
+            return await _run_async(operation, function)
 
     def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
                declined: Callable[[Any], Any] | None = None) -> Lookup:
@@ -5881,6 +5973,10 @@ class _Recorder:
         if self.has_events() and len(self.operation.watch.errors) > self.earlier_errors:
             return "unknown", f"the event stream broke off after the exception {self.operation.watch.errors[-1][0]}"
         reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
+        watch = self.operation.watch
+        passes_on_inner = not reported and self.status in watch.statuses
+        if reported != ["executed"] and (watch.raised_inner or passes_on_inner):
+            return "unknown", f"{reason} after the error of an inner call"
         if reported == ["declined"]:  # It has run, and its response is the result.
             return "executed", ""
         if reported in (["executed"], ["not-executed"]):
@@ -6087,7 +6183,7 @@ class _Observation:
                 self.observer.wait(self.done)
 
     def fail(self, error: BaseException) -> None:
-        self.end(*_ending_after(error))
+        self.end(*_ending_after(RuntimeError(error) if self.watch.is_inner(error) else error))
 
     def interrupt(self) -> None:
         self.end("unknown", reason="the response was interrupted")
@@ -6274,6 +6370,9 @@ def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
         error = OncedError("unavailable", "the request cannot be processed now; send it again with the same key",
                            retry_after=error.retry_after or 1)
     headers, body = _problem_response(error)
+    handler = _current.get()
+    if isinstance(handler, Operation) and not handler.has_steps:  # It can have had an effect before the inner call.
+        headers.append(("onced-outcome", "unknown"))
     return body, error.status, dict(headers)
 
 
@@ -6761,8 +6860,11 @@ def _running(operation):
     try:
         yield
     except BaseException as error:
-        operation.fail(error)
-        raise
+        own = _own_error(operation, error)
+        operation.fail(own)
+        if own is error:
+            raise
+        raise own from error
     finally:
         _current.set(None)
 
@@ -6930,10 +7032,13 @@ class ASGIMiddleware(_Middleware):
         except BaseException as error:  # A server that shuts down can cancel the task.
             handler.cancel()
             ended.set()
-            await (finishing or _in_thread(operation.fail, error))
+            own = _own_error(operation, error)
+            await (finishing or _in_thread(operation.fail, own))
             reply = None if finishing else self.refuse_stopped(recorder, request, error)
             if not reply:
-                raise
+                if own is error:
+                    raise
+                raise own from error
             return await channel.send_reply(reply)
         recorder.cut_short = not ended.is_set()
         await (finishing or finish())
@@ -7634,7 +7739,7 @@ class _DjangoEvents:
                     await channel.put(self.recorder.write(data))
                 await channel.put((await _in_thread(self.end)).body)
             except BaseException as error:
-                await _in_thread(self.operation.fail, error)
+                await _in_thread(self.operation.fail, _own_error(self.operation, error))
                 raise
             finally:
                 channel.queue.put_nowait(None)

@@ -42,9 +42,16 @@ class OncedError extends Error {
   }
 }
 
+/** When errors were created, and when they left a call, by a counter. All copies of this file share it; see nesting.cjs. */
+const errorTimes = process[Symbol.for('onced.errors')] ??= { now: 0, created: new WeakMap(), left: new WeakMap() }
+
 /** The function of Client.once throws NotExecuted to say that nothing happened, so that it can run again. */
 class NotExecuted extends Error {
   name = 'NotExecuted'
+  constructor(...args) {
+    super(...args)
+    errorTimes.created.set(this, errorTimes.now)
+  }
 }
 
 /** Returns the error for the first client. canChange says whether a retry can find out more. */
@@ -79,4 +86,4 @@ const isGuardRefusal = error => error?.name === 'OncedError' && isGuardCode(erro
  */
 const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object.assign(outcomeUnknown(canChange), { cause: error }) : error
 
-module.exports = { NotExecuted, OncedError, afterPossibleEffect, codes, isGuardCode, isGuardRefusal, operationPending, outcomeUnknown }
+module.exports = { NotExecuted, OncedError, afterPossibleEffect, codes, errorTimes, isGuardCode, isGuardRefusal, operationPending, outcomeUnknown }

@@ -9,6 +9,7 @@ const { types: is } = require('node:util')
 const { NotExecuted, OncedError } = require('./errors.cjs')
 const { isResponse } = require('./fetched.cjs')
 const { markOf, markOfResult, shorten, toStore, withMark } = require('./marks.cjs')
+const { Frame } = require('./nesting.cjs')
 const { parseDuration } = require('./options.cjs')
 const { outcomeOf, replayable } = require('./responses.cjs')
 const { responseOf } = require('./results.cjs')
@@ -96,7 +97,8 @@ class Lookup {
     if (background) timer.unref()
     background?.addEventListener('abort', abort)
     try {
-      const found = await Promise.race([aborted, this.find({ key, account, request, attempt, signal })])
+      const finding = new Frame().run(() => this.find({ key, account, request, attempt, signal }))
+      const found = await Promise.race([aborted, finding])
       if (found === null) return { answer: { outcome: 'not_executed' } }
       const flaw = flawOfFinding(found)
       if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)

@@ -7,6 +7,7 @@ const { OncedError, outcomeUnknown } = require('./errors.cjs')
 const { HeldResponse } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
 const { callTimeout, within } = require('./limits.cjs')
+const { frames } = require('./nesting.cjs')
 const { findWithoutOrder } = require('./no-order.cjs')
 const { Observer, observations } = require('./observe.cjs')
 const { isNavigation } = require('./pages.cjs')
@@ -143,8 +144,11 @@ async function run(call, operation, settings) {
   const held = new HeldResponse(call, settings.maxResponse)
   if (settings.steps) held.isStopped = () => operation.stoppedBy
   held.watch.hasOncePer = Boolean(call.match?.rule.oncePer || operation.id.payment) && !settings.steps
+  const frame = held.watch.frame = operation.frame
+  frame.mayHaveEffect = !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
+    frame.mayHaveEffect = false
     clearTimeout(timer)
     shutdown.begin(held)
     finish(call, held, operation, settings)
@@ -155,7 +159,7 @@ async function run(call, operation, settings) {
   request.onced = operation.reservation()
   protectors.set(req, [...protectors.get(req) ?? [], operation])
   try {
-    return await held.watch.run()
+    return await frames.run(frame, () => held.watch.run())
   } catch (error) {
     // Only Koa responds to an error that arrives here.
     if (call.framework !== 'koa' && !held.isComplete) giveUp('the handler threw an error')

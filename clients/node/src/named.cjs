@@ -8,6 +8,7 @@ const { OncedError } = require('./errors.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { warnIfServerless } = require('./hosting.cjs')
 const { encodeInput } = require('./input.cjs')
+const { noteError } = require('./nesting.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
 const { Payment, readPays } = require('./payment.cjs')
 const { checkFunction } = require('./perform.cjs')
@@ -109,7 +110,9 @@ function registerOperation(client, name, fn, options) {
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
   if (resumes === undefined) warnIfServerless(client.log)
-  return Object.assign((/** @type {Parameters<typeof call>} */ ...args) => (servingFor(registration).call ?? call)(...args), { close: registration.close })
+  /** @type {typeof call} */
+  const callLatest = (...args) => noteError(() => (servingFor(registration).call ?? call)(...args))
+  return Object.assign(callLatest, { close: registration.close })
 }
 
 module.exports = { registerOperation }

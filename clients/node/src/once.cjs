@@ -5,6 +5,7 @@ const { accountOf } = require('./api.cjs')
 const { register } = require('./background.cjs')
 const { readOperationOptions } = require('./features.cjs')
 const { Lookup } = require('./lookups.cjs')
+const { noteError } = require('./nesting.cjs')
 const { operationOptions, readOptions } = require('./options.cjs')
 const { Payment, readPays } = require('./payment.cjs')
 const { checkFunction, perform } = require('./perform.cjs')
@@ -28,7 +29,7 @@ const registeredAs = Symbol.for('onced.lookup')
  * @param {{ request?: unknown, account?: unknown }} options
  * @returns {Promise<unknown>}
  */
-async function runOnce(client, key, fn, { request = null, account, ...options } = {}) {
+async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
   checkFunction('once', fn)
   const settings = readOperationOptions(options, onceOptions)
   const subject = readSubject(settings)
@@ -49,8 +50,13 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
     })
   }
   const id = { key, account: accountOf(account), subject, payment, ...identifyValue(request) }
-  return runCall(() => perform(newOperation(client, settings, id), fn))
+  const operation = newOperation(client, settings, id)
+  const canChange = operation.canRecover || settings.onLapse === 'retry'
+  return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))
 }
+
+/** @type {typeof performOnce} */
+const runOnce = (...args) => noteError(() => performOnce(...args))
 
 /**
  * Starts background lookups with a function, and returns the value for the option lookup of once.

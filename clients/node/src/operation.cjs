@@ -6,6 +6,7 @@ const { completion } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
 const { shorten } = require('./marks.cjs')
+const { Frame } = require('./nesting.cjs')
 const { resultOf } = require('./results.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { hasOtherTag } = require('./tags.cjs')
@@ -32,6 +33,7 @@ const stepWithoutSteps = async () => {
 class Operation {
   token = 0 // 0 while there is no reservation
   attempt = 0
+  frame = new Frame() // of its function or handler
   wouldRefuse = '' // the refusal of a guard that the reserve has ignored
   #ignoresGuards = false // The operation runs in any case, or has already run.
   seed = '' // of the keys of its steps

@@ -10,6 +10,7 @@ const { bytesOf, titleCase } = require('./api.cjs')
 const { OncedError, codes, isGuardCode } = require('./errors.cjs')
 const { maxDecoded } = require('./limits.cjs')
 const { declines, passedMark } = require('./marks.cjs')
+const { frames, throwers } = require('./nesting.cjs')
 const { isNavigation, pageOf } = require('./pages.cjs')
 const { headerLines } = require('./request.cjs')
 
@@ -111,6 +112,8 @@ function errorResponse(error) {
     error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
   }
   const { body, ...init } = problem(error)
+  const handler = throwers.get(error) ?? frames.getStore()
+  if (handler?.mayHaveEffect) init.headers['onced-outcome'] = 'unknown'
   return new Response(body, init)
 }
 

@@ -13,6 +13,7 @@ const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
 const { within } = require('./limits.cjs')
 const { Lookup, foundStep } = require('./lookups.cjs')
+const { noteError } = require('./nesting.cjs')
 const { Operation } = require('./operation.cjs')
 const { asStored, checkFunction, perform } = require('./perform.cjs')
 const { isErased } = require('./results.cjs')
@@ -227,7 +228,7 @@ class SteppedOperation extends Operation {
     } catch (error) {
       throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
     }
-    const running = this.runStep(step, name, fn)
+    const running = noteError(() => this.runStep(step, name, fn), this.frame)
     this.#running.add(running)
     return running.finally(() => this.#running.delete(running))
   }
@@ -239,18 +240,18 @@ class SteppedOperation extends Operation {
    * @returns {Promise<unknown>}
    */
   async runStep(step, name, fn) {
+    const canChange = Boolean(step.settings.lookup) || step.settings.onLapse === 'retry'
     let hasThrown = false
     try {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
         this.#hasStarted = true
         try {
-          return await fn({ key, attempt, token, signal })
+          return await step.frame.run(() => fn({ key, attempt, token, signal }), canChange)
         } catch (error) {
           hasThrown = true
           if (error instanceof NotExecuted) await this.beforeRelease(step)
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
           if (!isUnknown) throw error
-          const canChange = Boolean(step.settings.lookup)
           throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, canChange),
             { token, problem: outcomeUnknown(canChange) })
         }

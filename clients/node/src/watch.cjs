@@ -15,6 +15,7 @@ const { watchFastify, watchFastifyLater } = require('./fastify.cjs')
 const { runKoa } = require('./koa.cjs')
 const { declinesByStatus, markOf } = require('./marks.cjs')
 const { watchNest, watchNestStatus } = require('./nest.cjs')
+const { throwers } = require('./nesting.cjs')
 const { headerEntries, outcomeOf } = require('./responses.cjs')
 const { watches } = require('./watches.cjs')
 
@@ -46,6 +47,8 @@ class Watch {
   isCutOff = false // An error has interrupted the response.
   refusal // of a guard, which the handler has thrown
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
+  frame // of a protected handler
+  #threwInner = false // An error handler would take the error of an inner call for that of the handler.
   #errors = new Set()
   #isBlind = false // The framework can handle an error unseen.
   call
@@ -123,6 +126,7 @@ class Watch {
     this.hasStarted = this.#mayStore = this.#mayConflict = true
     this.#surprises = []
     this.refusal = undefined
+    this.#threwInner = false
   }
 
   /**
@@ -138,11 +142,13 @@ class Watch {
     this.#report = this.response.getHeader('onced-outcome')
     if (this.#errors.has(error)) return
     this.#errors.add(error)
+    this.#threwInner ||= !this.#report && this.frame?.isInner(error)
     this.isCutOff ||= this.#held.status > 0
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
     this.#onlyLogin ||= !isGuard
     this.refusal = [...causesOf(error)].find(isGuardRefusal) ?? this.refusal
+    if (this.refusal) throwers.set(this.refusal, this.frame)
     this.#mayConflict &&= isRefusal || isHTTPError(error) || isGuardRefusal(error)
     this.#mayStore &&= this.refusal?.retry !== 'same_key' // The advice to wait must not become a final result.
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
@@ -175,6 +181,8 @@ class Watch {
    * @returns {string}
    */
   outcome(status, report = this.#report) {
+    if (this.#threwInner && String(report) !== 'executed') return 'unknown'
+    if (report === undefined && this.frame?.statuses.has(status)) return 'unknown'
     const outcome = outcomeOf(status, report)
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)

@@ -17,6 +17,7 @@ from ._middleware import _Middleware
 from ._observe import _Observation
 from ._operation import Operation, _abandon
 from ._recorder import _Recorder, _Reply
+from ._refusals import _own_error
 from ._request import Request
 from ._unmatched import _Passage, _passage_of
 
@@ -180,10 +181,13 @@ class ASGIMiddleware(_Middleware):
         except BaseException as error:  # A server that shuts down can cancel the task.
             handler.cancel()
             ended.set()
-            await (finishing or _in_thread(operation.fail, error))
+            own = _own_error(operation, error)
+            await (finishing or _in_thread(operation.fail, own))
             reply = None if finishing else self.refuse_stopped(recorder, request, error)
             if not reply:
-                raise
+                if own is error:
+                    raise
+                raise own from error
             return await channel.send_reply(reply)
         recorder.cut_short = not ended.is_set()
         await (finishing or finish())

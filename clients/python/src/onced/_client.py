@@ -29,6 +29,7 @@ from ._labels import _explain_old_node, _with_label_fields
 from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
 from ._named import NamedOperation, _Registration
+from ._nesting import _NotingError
 from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
@@ -107,7 +108,8 @@ class Client:
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
         _warn_of_transaction(self, self.log, _name_of(function))
-        return _run(self._begin(key, function, request, scope, account, wait, options), function)
+        with _NotingError():
+            return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
     def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
                declined: Callable[[Any], Any] | None = None) -> Lookup:
@@ -362,8 +364,9 @@ class AsyncClient:
             options["lookup"]._poller.use()
         _warn_of_transaction_async(self._client, self._client.log, _name_of(function))
         begin = functools.partial(self._client._begin, is_async=True)
-        operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
-        return await _run_async(operation, function)
+        with _NotingError():
+            operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
+            return await _run_async(operation, function)
 
     def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
                declined: Callable[[Any], Any] | None = None) -> Lookup:

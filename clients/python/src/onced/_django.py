@@ -21,6 +21,7 @@ from ._keys import _is_nobody
 from ._middleware import _Middleware, _running
 from ._observe import _Observation
 from ._recorder import _Recorder, _Reply
+from ._refusals import _own_error
 from ._request import Request
 from ._responses import _values
 from ._transactions import _warn_of_transaction
@@ -211,7 +212,7 @@ class _DjangoEvents:
                     await channel.put(self.recorder.write(data))
                 await channel.put((await _in_thread(self.end)).body)
             except BaseException as error:
-                await _in_thread(self.operation.fail, error)
+                await _in_thread(self.operation.fail, _own_error(self.operation, error))
                 raise
             finally:
                 channel.queue.put_nowait(None)

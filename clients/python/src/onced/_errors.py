@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
+import weakref
 from typing import Any
+
+_ticks = itertools.count(1)  # orders the events of nested calls
+_created: dict[int, int] = {}  # the tick of each NotExecuted, by its id, so that a copy does not inherit it
 
 CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
     "idempotency_key_required": (400, "fix", "An idempotency key is required"),
@@ -99,6 +104,11 @@ class _GuardInside(OncedError):
 
 class NotExecuted(Exception):
     """Says that an operation had no effect, so that its key can be used again."""
+
+    def __init__(self, *args: Any, **named: Any) -> None:
+        super().__init__(*args, **named)
+        _created[id(self)] = next(_ticks)
+        weakref.finalize(self, _created.pop, id(self), None)
 
 
 class _Unprotected(Exception):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 import functools
 import inspect
 import socket
@@ -14,10 +13,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ._errors import NotExecuted, OncedError, _is_guard_refusal
+from ._nesting import _current as _current, _Frame
 from ._responses import _values
-
-_current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", default=None)
-
 
 # The errors with which a handler chooses its response.
 _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
@@ -27,10 +24,12 @@ _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.Reques
 _STATUS_FIELDS = "status", "status_code", "http_status"
 
 
-class _Watch:
+class _Watch(_Frame):
     """What has happened inside the framework during an operation. The hooks below report it."""
 
     def __init__(self) -> None:
+        super().__init__()
+        self.raised_inner = False  # An error handler would take the error of an inner call for that of the handler.
         self.started: bool | None = None  # whether the handler has started, or None if no hook can tell
         self.code: Any = None  # of a handler whose decorators run before it starts
         self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
@@ -57,7 +56,9 @@ class _Watch:
 
     def note(self, error: BaseException) -> None:
         """Notes an exception."""
-        if isinstance(error, NotExecuted):
+        if self.is_inner(error):
+            self.raised_inner = True
+        elif isinstance(error, NotExecuted):
             return
         causes = _causes(error)
         frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))

@@ -19,6 +19,7 @@ from ._declines import _check_declined, _mark_if_declined, _marks, _only_mark
 from ._durations import _seconds
 from ._errors import NotExecuted, OncedError
 from ._limits import CALL_TIMEOUT
+from ._nesting import _Frame, _frame
 from ._responses import _encode_response, _end_to_end, _values
 from ._results import _encode_result, _store_result, _to_json
 from ._signal import Signal
@@ -98,15 +99,20 @@ class _Finder:
         limit = _seconds("within", asked["within"])
         question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
                             Signal(time.monotonic() + limit))
+        frame = _Frame()
 
         def call() -> Any:
+            _frame.set(frame)  # This can be another thread.
             return self.function(question)
 
         try:
             try:
-                found = (self.callbacks.call((account, question.key), call, limit, loop) if self.callbacks
-                         else _call_here(call, limit, loop))
-            except NotExecuted:
+                with frame:
+                    found = (self.callbacks.call((account, question.key), call, limit, loop) if self.callbacks
+                             else _call_here(call, limit, loop))
+            except NotExecuted as error:
+                if frame.is_inner(error):
+                    raise
                 found = NOT_FOUND
             if question.signal.is_set():
                 raise TimeoutError(f"the lookup took more than {limit:g} seconds")

@@ -30,6 +30,7 @@ from ._patterns import _Patterns, _is_success
 from ._policy import _check_payment_options, _middleware_policy
 from ._problems import _problem_response
 from ._recorder import _Recorder, _Reply, _misleads
+from ._refusals import _own_error
 from ._reports import _reports_of
 from ._request import Request
 from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
@@ -501,7 +502,10 @@ def _running(operation):
     try:
         yield
     except BaseException as error:
-        operation.fail(error)
-        raise
+        own = _own_error(operation, error)
+        operation.fail(own)
+        if own is error:
+            raise
+        raise own from error
     finally:
         _current.set(None)

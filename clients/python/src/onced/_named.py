@@ -27,6 +27,7 @@ from ._forks import _follow_celery, _is_loading_celery
 from ._input import _input_text
 from ._keys import _account_name, _is_nobody, _text_of_id
 from ._labels import _named_guards
+from ._nesting import _NotingError
 from ._once import _check_function
 from ._orders import _Order, _check_pays
 from ._policy import _Policy, _check_options
@@ -125,26 +126,28 @@ class _Registration(_Polling):
     # Calls
 
     def call(self, key: Any, value: Any, account: Any) -> Any:
-        attempt = self.new_call(key, value, account)
-        _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
-        with _shared(_Attempts).tracking(attempt):
-            if stored := self.take(attempt, self.wait):
-                return _replayed_call(stored)
-            attempt.run()
-            return attempt.result()
+        with _NotingError():
+            attempt = self.new_call(key, value, account)
+            _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
+            with _shared(_Attempts).tracking(attempt):
+                if stored := self.take(attempt, self.wait):
+                    return _replayed_call(stored)
+                attempt.run()
+                return attempt.result()
 
     async def call_async(self, key: Any, value: Any, account: Any) -> Any:
-        _loop.set(_running_loop())
-        if not self.has_loop():
-            self.loop, self.loop_pid = _running_loop(), os.getpid()
-        attempt = self.new_call(key, value, account)
-        _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
-        with _shared(_Attempts).tracking(attempt):
-            if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
-                    None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
-                return _replayed_call(stored)
-            await attempt.run_async()
-        return attempt.result()
+        with _NotingError():
+            _loop.set(_running_loop())
+            if not self.has_loop():
+                self.loop, self.loop_pid = _running_loop(), os.getpid()
+            attempt = self.new_call(key, value, account)
+            _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
+            with _shared(_Attempts).tracking(attempt):
+                if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
+                        None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
+                    return _replayed_call(stored)
+                await attempt.run_async()
+            return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
         if _is_nobody(account) or _account_name(account).strip() in ("", "None"):

@@ -204,7 +204,7 @@ class _Observation:
                 self.observer.wait(self.done)
 
     def fail(self, error: BaseException) -> None:
-        self.end(*_ending_after(error))
+        self.end(*_ending_after(RuntimeError(error) if self.watch.is_inner(error) else error))
 
     def interrupt(self) -> None:
         self.end("unknown", reason="the response was interrupted")

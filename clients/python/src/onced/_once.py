@@ -30,7 +30,8 @@ def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) ->
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        result = _result_of(operation, function(*operation.start()))
+        with operation.watch:
+            result = _result_of(operation, function(*operation.start()))
     except BaseException as error:
         own = _own_error(operation, error)
         operation.fail(own)
@@ -46,10 +47,11 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        work, limit = function(*operation.start()), operation.signal.remaining()
-        if limit is not None and inspect.isawaitable(work):
-            work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
-        result = _result_of(operation, await _awaited(work))
+        with operation.watch:
+            work, limit = function(*operation.start()), operation.signal.remaining()
+            if limit is not None and inspect.isawaitable(work):
+                work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
+            result = _result_of(operation, await _awaited(work))
         if operation.options.get("steps"):
             await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
     except BaseException as error:

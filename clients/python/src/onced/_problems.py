@@ -7,6 +7,8 @@ import logging
 from collections.abc import Sequence
 
 from ._errors import OncedError, _GuardInside, _is_guard_refusal
+from ._nesting import _current
+from ._operation import Operation
 
 
 def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
@@ -21,6 +23,9 @@ def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
         error = OncedError("unavailable", "the request cannot be processed now; send it again with the same key",
                            retry_after=error.retry_after or 1)
     headers, body = _problem_response(error)
+    handler = _current.get()
+    if isinstance(handler, Operation) and not handler.has_steps:  # It can have had an effect before the inner call.
+        headers.append(("onced-outcome", "unknown"))
     return body, error.status, dict(headers)
 
 

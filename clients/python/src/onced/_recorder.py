@@ -106,6 +106,10 @@ class _Recorder:
         if self.has_events() and len(self.operation.watch.errors) > self.earlier_errors:
             return "unknown", f"the event stream broke off after the exception {self.operation.watch.errors[-1][0]}"
         reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
+        watch = self.operation.watch
+        passes_on_inner = not reported and self.status in watch.statuses
+        if reported != ["executed"] and (watch.raised_inner or passes_on_inner):
+            return "unknown", f"{reason} after the error of an inner call"
         if reported == ["declined"]:  # It has run, and its response is the result.
             return "executed", ""
         if reported in (["executed"], ["not-executed"]):

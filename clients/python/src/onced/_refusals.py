@@ -30,8 +30,15 @@ def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str]
 
 
 def _own_error(operation: Operation, error: BaseException) -> BaseException:
-    """Returns what once raises after its function has raised an error. Its caller would take an inner refusal for its
+    """Returns what once raises after its function has raised an error. Its caller would take an inner error for its
     own, which says that nothing has run."""
+    if operation.watch.is_inner(error):
+        own = OncedError("outcome_unknown", "an inner call has failed, and the operation may have had an effect before it",
+                         retry="stop")
+        if operation.can_change():
+            own.retry, own.retry_after = "same_key", 1
+        own.__cause__ = error
+        return own
     if not isinstance(error, OncedError) or not _is_guard_refusal(error):
         return error
     if operation.has_steps and not operation.follows_another() and not operation.stopped:

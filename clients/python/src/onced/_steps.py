@@ -22,6 +22,7 @@ from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._forks import _freed_in_children
 from ._limits import CALL_TIMEOUT
 from ._lookups import Question, _Finder, _check_name, _encode_found_step
+from ._nesting import _NotingError
 from ._notices import _Notices
 from ._once import _check_function, _run, _run_async
 from ._operation import LOST, Operation, _abandon
@@ -81,7 +82,7 @@ class _OperationWithSteps(_SettlingOperation):
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
              on_lapse: str = "hold", timeout: float | str | None = None,
              declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Any:
-        with self.taking(name):
+        with _NotingError(self.watch), self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
@@ -94,7 +95,7 @@ class _OperationWithSteps(_SettlingOperation):
               declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
-            with self.taking(name, awaited=True):
+            with _NotingError(self.watch), self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
                     _refuse_transaction(name, await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,

@@ -1,0 +1,73 @@
+// An error speaks only for its own operation.
+//
+// A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
+// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
+// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
+// its call, because unrelated calls can share such a constant.
+'use strict'
+
+const { AsyncLocalStorage } = require('node:async_hooks')
+const { NotExecuted, errorTimes, isGuardRefusal, outcomeUnknown } = require('./errors.cjs')
+
+/** @type {AsyncLocalStorage<Frame>} shared by all copies of this file */
+const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new AsyncLocalStorage()
+
+/** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
+const throwers = new WeakMap()
+
+/** Frame is one run of a user's function, step, lookup, or handler. */
+class Frame {
+  began = ++errorTimes.now
+  /** @type {WeakMap<object, boolean>} true for the errors of its inner calls, and false for those of its own steps */
+  errors = new WeakMap()
+  /** @type {Set<number>} of the former */
+  statuses = new Set()
+  /** It is a protected handler without steps, and has not responded yet. */
+  mayHaveEffect = false
+
+  /** @type {(error: any) => boolean} reports whether an error is from an inner call */
+  isInner(error) {
+    if (!speaksForCall(error)) return false
+    return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
+  }
+
+  /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
+  async run(fn, canChange) {
+    this.began = ++errorTimes.now
+    try {
+      return await frames.run(this, fn)
+    } catch (cause) {
+      throw this.isInner(cause) ? Object.assign(outcomeUnknown(canChange), { cause }) : cause
+    }
+  }
+}
+
+/** @type {(error: any) => boolean} The refusal of a guard has its own rules; see afterPossibleEffect. */
+function speaksForCall(error) {
+  if (isGuardRefusal(error)) return false
+  return error instanceof NotExecuted || ['NotExecuted', 'OncedError'].includes(error?.name)
+}
+
+/**
+ * Runs a call or a step, and notes the error that leaves it.
+ * @param {() => Promise<unknown>} call
+ * @param {Frame} [owner] of the step
+ * @returns {Promise<unknown>}
+ */
+async function noteError(call, owner) {
+  const began = ++errorTimes.now
+  try {
+    return await call()
+  } catch (/** @type {any} */ error) {
+    if (!speaksForCall(error)) throw error
+    const isShared = Number(errorTimes.created.get(error)) < began
+    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
+    const outer = frames.getStore()
+    outer?.errors.set(error, true)
+    if (owner) owner.errors.set(error, false)
+    else outer?.statuses.add(error.status)
+    throw error
+  }
+}
+
+module.exports = { Frame, frames, noteError, throwers }
