@@ -543,7 +543,8 @@ function isRerun(old, next) {
 // Shutdown.
 //
 // - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
-//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
+//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately,
+//   unless it follows within a second: npm forwards a signal that systemd or a terminal has also sent to its child.
 // - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
 //   even for those whose client has left. After the signal, it also ends the resumes, and waits for named operations.
 // - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
@@ -551,7 +552,7 @@ function isRerun(old, next) {
 
 const unfinished = new Set() // operations, and responses that are being sent
 const signals = ['SIGTERM', 'SIGINT']
-let stopSignal, stopStatus, signalObserver, isHandled
+let stopSignal, stopStatus, signalObserver, isHandled, mayForce
 
 // If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
 // end the process without waiting for the operations of the other copies.
@@ -560,10 +561,16 @@ const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, onHandl
 function begin(task) {
   if (unfinished.size === 0) {
     process.on('exit', sendLastCalls)
+    process.prependListener('removeListener', keepListening)
     // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
     for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
   }
   unfinished.add(task)
+}
+
+/** Takes over after a handler from process.once, before Node.js lets the next signal end the process. */
+function keepListening(event, removed) {
+  if (signals.includes(event) && removed !== stop && process.listenerCount(event) === 0) process.on(event, stop)
 }
 
 /** @param {() => void} observer runs before the service's own handler of the first signal, if it has one by now */
@@ -577,11 +584,13 @@ function onHandledSignal(observer) {
 function end(task) {
   if (!unfinished.delete(task) || unfinished.size > 0) return
   process.off('exit', sendLastCalls)
+  process.off('removeListener', keepListening)
   if (stopSignal) exitBySignal()
 }
 
 function stop(signal, number) {
-  if (stopSignal) process.exit(128 + number)
+  if (mayForce) process.exit(128 + number)
+  if (stopSignal) return
   // The service handles the signal. Some packages do so only if they have the only listener.
   if (process.listenerCount(signal) > 1) {
     isHandled = true
@@ -591,7 +600,9 @@ function stop(signal, number) {
   stopSignal = signal
   stopStatus = 128 + number
   if (unfinished.size === 0) exitBySignal()
-  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
+  // A signal that has arrived while the event loop was blocked comes after the timers.
+  setTimeout(() => setImmediate(() => { mayForce = true }), 1000).unref()
+  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal after a second to end the process immediately.`)
 }
 
 /** Ends the process as the signal would have done without a listener. */
@@ -7498,4 +7509,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.f5d98b5feaa97722')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.a40648cec0a7e4f8')] ??= module.exports

@@ -1,7 +1,8 @@
 // Shutdown.
 //
 // - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
-//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
+//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately,
+//   unless it follows within a second: npm forwards a signal that systemd or a terminal has also sent to its child.
 // - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
 //   even for those whose client has left. After the signal, it also ends the resumes, and waits for named operations.
 // - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
@@ -13,7 +14,7 @@ const { within } = require('./limits.cjs')
 
 const unfinished = new Set() // operations, and responses that are being sent
 const signals = ['SIGTERM', 'SIGINT']
-let stopSignal, stopStatus, signalObserver, isHandled
+let stopSignal, stopStatus, signalObserver, isHandled, mayForce
 
 // If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
 // end the process without waiting for the operations of the other copies.
@@ -22,10 +23,16 @@ const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, onHandl
 function begin(task) {
   if (unfinished.size === 0) {
     process.on('exit', sendLastCalls)
+    process.prependListener('removeListener', keepListening)
     // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
     for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
   }
   unfinished.add(task)
+}
+
+/** Takes over after a handler from process.once, before Node.js lets the next signal end the process. */
+function keepListening(event, removed) {
+  if (signals.includes(event) && removed !== stop && process.listenerCount(event) === 0) process.on(event, stop)
 }
 
 /** @param {() => void} observer runs before the service's own handler of the first signal, if it has one by now */
@@ -39,11 +46,13 @@ function onHandledSignal(observer) {
 function end(task) {
   if (!unfinished.delete(task) || unfinished.size > 0) return
   process.off('exit', sendLastCalls)
+  process.off('removeListener', keepListening)
   if (stopSignal) exitBySignal()
 }
 
 function stop(signal, number) {
-  if (stopSignal) process.exit(128 + number)
+  if (mayForce) process.exit(128 + number)
+  if (stopSignal) return
   // The service handles the signal. Some packages do so only if they have the only listener.
   if (process.listenerCount(signal) > 1) {
     isHandled = true
@@ -53,7 +62,9 @@ function stop(signal, number) {
   stopSignal = signal
   stopStatus = 128 + number
   if (unfinished.size === 0) exitBySignal()
-  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
+  // A signal that has arrived while the event loop was blocked comes after the timers.
+  setTimeout(() => setImmediate(() => { mayForce = true }), 1000).unref()
+  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal after a second to end the process immediately.`)
 }
 
 /** Ends the process as the signal would have done without a listener. */

@@ -108,11 +108,12 @@ test('server.close waits until an outcome is recorded', { timeout }, async t => 
   assert.equal(await stateOf('recording'), 'completed')
 })
 
-test('a second signal ends the process immediately, and the outcome is unknown', { timeout }, async t => {
+test('a later signal ends the process immediately, and the outcome is unknown', { timeout }, async t => {
   const { service, url, exited } = await startCharge(t, 'second')
   service.kill('SIGTERM')
   while ((await send(url, charge('quick'))).status !== 503);
-  service.kill('SIGTERM')
+  const repeating = setInterval(() => service.kill('SIGTERM'), 100)
+  t.after(() => clearInterval(repeating))
   assert.deepEqual(await exited, [143, null])
   assert.equal(await stateOf('second'), 'unknown')
 })
