@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -70,5 +71,22 @@ func TestNoRedirect(t *testing.T) {
 	wantCode(t, err, onced.CodeUnavailable)
 	if followed.Load() {
 		t.Error("the client sent its token and the request to another server")
+	}
+}
+
+// TestOversizedResult uses a real connection, which the node closes without reading the call.
+func TestOversizedResult(t *testing.T) {
+	n := newNetwork(always(deliver))
+	node := httptest.NewServer(n.handler)
+	defer node.Close()
+	c, err := client.New(client.Config{Nodes: []string{node.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer finish(t, c, n)
+	large := func(context.Context, client.Attempt) (string, error) { return strings.Repeat("x", 8<<20), nil }
+	for _, want := range []onced.Code{"", onced.CodeResponseNotKept} {
+		_, err := client.Once(t.Context(), c, "k", large, nil)
+		wantCode(t, err, want)
 	}
 }

@@ -74,7 +74,9 @@ class _Node:
         """Sends a request once. Returns the status, the headers, and the body of the response."""
         try:
             connection.sock.settimeout(timeout)
-            connection.request(method, path, body, headers)
+            # A node refuses a body that is too large without reading it, and closes the connection after its response.
+            with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+                connection.request(method, path, body, headers)
             response = connection.getresponse()
             data = response.read()
         except BaseException:
