@@ -2,8 +2,7 @@ package io.github.onced;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
-import java.util.Objects;
-import java.util.Optional;
+import java.util.*;
 import java.util.function.Predicate;
 
 /**
@@ -52,7 +51,9 @@ public final class Call<T> {
 
     /** Sets the content, which is compared as JSON. The same key with other content is a conflict. */
     public Call<T> request(Object request) {
-        fields.put("fingerprint", Fingerprint.of(request));
+        String fingerprint = Fingerprint.of(request);
+        // Each reserve puts a new random string before the tag.
+        fields.put("fingerprint", fingerprint).put("owner", Tags.of(request, fingerprint));
         return this;
     }
 

@@ -7,8 +7,7 @@ import java.net.URI;
 import java.time.Duration;
 import java.util.*;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.*;
 
 /** Repeats each call on one node after the other, until a node of the right cluster accepts or refuses it. */
 final class Cluster {
@@ -28,7 +27,8 @@ final class Cluster {
 
     /** Reserves a key with a new owner. After a failure, it cancels that owner if a try may have taken effect. */
     Reply reserve(Key key, ObjectNode fields, Duration lease) {
-        ObjectNode owner = Json.object().put("owner", UUID.randomUUID().toString());
+        String tag = fields.path("owner").asText();
+        ObjectNode owner = Json.object().put("owner", UUID.randomUUID() + tag);
         Deadline halfLease = Deadline.after(lease.dividedBy(2));
         AtomicBoolean unsure = new AtomicBoolean();
         try {
@@ -36,6 +36,14 @@ final class Cluster {
             if (reply.json().path("repeated").asBoolean() && halfLease.hasPassed()) {
                 unsure.set(true);
                 throw OncedException.unavailable("the lease may have ended before the reservation arrived", null);
+            }
+            // A question needs the comparison too, because a lookup with other values could miss the payment.
+            if (reply.status() != 201 && !tag.isEmpty()) {
+                String first = call(key, "", owner, timeout).path("owner").asText();
+                if (first.contains(Tags.MARK) && !first.endsWith(tag)) {
+                    throw new OncedException("idempotency_conflict", Retry.FIX,
+                            "a hidden field differs from the first request", null);
+                }
             }
             return reply;
         } catch (OncedException e) {

@@ -17,14 +17,22 @@ import javax.crypto.spec.SecretKeySpec;
 
 /** Computes the fingerprint of a request like the Go package fingerprint. Encoded strings have a byte per character. */
 final class Fingerprint {
-    private static final ObjectMapper MAPPER = Json.MAPPER.copy()
-            .setVisibility(PropertyAccessor.FIELD, Visibility.ANY) // An amount without a getter counts too.
-            .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
-            .registerModule(new SimpleModule("sets").addSerializer(Set.class, new SetSerializer()));
+    private static final Fingerprint PLAIN = new Fingerprint(Json.MAPPER.copy());
 
-    private Fingerprint() { }
+    private final ObjectMapper mapper;
+
+    /** Takes ownership of the mapper. */
+    Fingerprint(ObjectMapper base) {
+        mapper = base.setVisibility(PropertyAccessor.FIELD, Visibility.ANY) // An amount without a getter counts too.
+                .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+                .registerModule(new SimpleModule("sets").addSerializer(Set.class, new SetSerializer()));
+    }
 
     static String of(Object request) {
+        return PLAIN.compute(request);
+    }
+
+    String compute(Object request) {
         try {
             String input = field("method", "") + field("path", "") + sized("query") + varint(0)
                     + field("media", "application/json") + field("json", encode(tree(request)));
@@ -36,8 +44,8 @@ final class Fingerprint {
         }
     }
 
-    private static JsonNode tree(Object value) throws IOException {
-        return MAPPER.readTree(MAPPER.writeValueAsString(value));
+    private JsonNode tree(Object value) throws IOException {
+        return mapper.readTree(mapper.writeValueAsString(value));
     }
 
     private static String encode(JsonNode value) {
@@ -90,7 +98,7 @@ final class Fingerprint {
     }
 
     /** Sorts a set, because its order can differ in the next process. */
-    private static final class SetSerializer extends JsonSerializer<Object> {
+    private final class SetSerializer extends JsonSerializer<Object> {
         @Override
         public void serialize(Object set, JsonGenerator out, SerializerProvider provider) throws IOException {
             List<JsonNode> items = new ArrayList<>();

@@ -3,10 +3,8 @@ package io.github.onced;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URLEncoder;
-import java.security.GeneralSecurityException;
-import java.security.MessageDigest;
-import java.util.Arrays;
-import java.util.Base64;
+import java.security.*;
+import java.util.*;
 
 /** Identifies a record. The account can be null. */
 record Key(String name, String scope, String account) {
@@ -17,10 +15,12 @@ record Key(String name, String scope, String account) {
         }
     }
 
+    /** Returns the path of an action. The empty action reads the record. */
     String path(String action) {
         // Proxies would resolve the keys "." and "..".
         String segment = name.matches("\\.+") ? name.replace(".", "%2E") : encode(name);
-        return "/v1/keys/" + segment + "/" + action + (scope.isEmpty() ? "" : "?scope=" + encode(scope));
+        return "/v1/keys/" + segment + (action.isEmpty() ? "" : "/" + action)
+                + (scope.isEmpty() ? "" : "?scope=" + encode(scope));
     }
 
     /** Returns the account as the API accepts it. If its characters or its length must change, a hash is added. */

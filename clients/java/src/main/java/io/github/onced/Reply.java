@@ -2,8 +2,7 @@ package io.github.onced;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.net.http.HttpResponse;
-import java.util.Map;
-import java.util.Set;
+import java.util.*;
 
 /** The result of one request. The status is 0 without a response, and the cluster is empty if none is named. */
 record Reply(int status, JsonNode json, String cluster, int members, String detail, boolean hadNoEffect) {
@@ -34,6 +33,9 @@ record Reply(int status, JsonNode json, String cluster, int members, String deta
 
     /** Reports whether this is a node's success, and not, for example, the page of a proxy. */
     boolean accepts(String action) {
+        if (json.path("code").asText().equals("key_not_found")) {
+            return action.isEmpty();
+        }
         if (!action.equals("reserve")) {
             return status == 200 && json.has(action.equals("renew") ? "lease_expires_at" : "key");
         }

@@ -3,12 +3,10 @@ package io.github.onced;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.fasterxml.jackson.databind.*;
-import com.fasterxml.jackson.databind.node.ArrayNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.node.*;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
-import java.util.List;
-import java.util.Set;
+import java.util.*;
 import java.util.function.Predicate;
 
 /** Converts between results and the responses that store them. */
@@ -42,10 +40,19 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
             // Jackson needs a generic type to write the type IDs of its elements.
             ObjectWriter writer = type.hasGenericTypes() ? mapper.writerFor(type) : mapper.writer();
             response.put("body", new String(writer.writeValueAsBytes(result), UTF_8));
-            T copy = decode(response);
-            // A user's mapper can change values on purpose, such as a time zone.
-            boolean isEqual = mapper != Json.MAPPER || Fingerprint.of(result).equals(Fingerprint.of(copy));
-            Checks.require(isEqual && isDecline == test(declined, copy), "JSON changes the result");
+            Runnable verify = () -> {
+                T copy = decode(response);
+                // A user's mapper can change values on purpose, such as a time zone.
+                boolean isEqual = mapper != Json.MAPPER || Fingerprint.of(result).equals(Fingerprint.of(copy));
+                Checks.require(isEqual && isDecline == test(declined, copy), "JSON changes the result");
+            };
+            try {
+                verify.run();
+            } catch (RuntimeException e) {
+                // Jackson fills the list or map of a getter. Some beans rely on that, but it breaks a computed one.
+                headers.addArray().add("Onced-Getters").add("computed");
+                verify.run();
+            }
         } catch (Throwable e) {
             Onced.LOG.log(Level.ERROR, "a " + type.toCanonical() + " cannot be replayed; return a record", e);
             response.put("body_omitted", true).remove("body");
@@ -73,8 +80,13 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
             }
             byte[] body = response.has("body_base64")
                     ? response.get("body_base64").binaryValue() : response.path("body").asText().getBytes(UTF_8);
+            ObjectMapper reader = mapper;
+            if (response.path("headers").toString().contains("Onced-Getters")) {
+                reader = mapper.copy();
+                reader.setConfig(reader.getDeserializationConfig().without(MapperFeature.USE_GETTERS_AS_SETTERS));
+            }
             return body.length == 0 ? null
-                    : mapper.readerFor(type).without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES).readValue(body);
+                    : reader.readerFor(type).without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES).readValue(body);
         } catch (IOException | RuntimeException e) {
             throw new OncedException("response_not_kept", Retry.STOP,
                     "the operation is done, but its result is not available as " + type.toCanonical(), e);

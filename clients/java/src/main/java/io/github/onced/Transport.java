@@ -3,15 +3,11 @@ package io.github.onced;
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import java.io.ByteArrayInputStream;
-import java.io.IOException;
-import java.net.ConnectException;
-import java.net.URI;
+import java.io.*;
+import java.net.*;
 import java.net.http.*;
-import java.nio.file.Files;
-import java.nio.file.Path;
-import java.security.GeneralSecurityException;
-import java.security.KeyStore;
+import java.nio.file.*;
+import java.security.*;
 import java.security.cert.CertificateFactory;
 import java.time.Duration;
 import java.util.Base64;
@@ -37,6 +33,9 @@ final class Transport {
         var request = HttpRequest.newBuilder(URI.create(node + key.path(action)))
                 .headers("Content-Type", "application/json", "Onced-Cluster", cluster)
                 .POST(HttpRequest.BodyPublishers.ofString(body));
+        if (action.isEmpty()) {
+            request.GET();
+        }
         if (!token.isEmpty()) {
             request.header("Authorization", "Bearer " + token);
         }

@@ -16,6 +16,7 @@ import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -69,6 +70,38 @@ class OnceTest extends ProxiedTest {
     @Test
     void hidesTheRefusalOfAnInnerCall() {
         assertCode("outcome_unknown", () -> call().run(attempt -> call().run(ProxiedTest::never)));
+    }
+
+    /** Returns two inner calls: the work of one is not executed, and the other is a conflict. */
+    private List<Callable<Object>> failingReceipts() {
+        call().scope("used").request(1).run(attempt -> "sent");
+        return List.of(() -> call().scope("busy").run(attempt -> {
+            throw new NotExecutedException("busy");
+        }), () -> call().scope("used").request(2).run(ProxiedTest::never));
+    }
+
+    @Test
+    void chargesOnceIfAnInnerCallFails() {
+        for (var receipt : failingReceipts()) {
+            Call<Object> charge = call().scope(UUID.randomUUID().toString());
+            assertEquals(Retry.STOP, assertCode("outcome_unknown", () -> charge.run(a -> receipt.call())).retry());
+            assertEquals(Retry.STOP, assertCode("outcome_unknown", () -> charge.run(ProxiedTest::never)).retry());
+        }
+        assertEquals("released", call().scope("busy").run(attempt -> "released"));
+    }
+
+    @Test
+    void settlesNothingIfACallInALookupFails() {
+        for (var receipt : failingReceipts()) {
+            String name = UUID.randomUUID().toString();
+            Call<Object> charge = call().scope(name).lookup(question -> Optional.of(receipt.call()));
+            assertEquals(Retry.SAME_KEY, assertCode("outcome_unknown", () -> charge.run(a -> receipt.call())).retry());
+            assertCode("outcome_unknown", () -> charge.run(ProxiedTest::never));
+            assertEquals("unknown", sent.remove("answer").get("outcome").asText());
+
+            Call<Object> payment = call().pays(Order.of(name), question -> (OrderStatus) receipt.call());
+            assertCode("guard_in_progress", () -> payment.run(ProxiedTest::never));
+        }
     }
 
     @Test

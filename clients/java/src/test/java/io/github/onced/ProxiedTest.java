@@ -73,9 +73,16 @@ abstract class ProxiedTest {
     }
 
     void loseReservation() throws Exception {
-        var body = HttpRequest.BodyPublishers.ofString("{\"token\":" + stored().get("token") + "}");
-        var release = request("/v1/keys/" + key + "/release").header("Content-Type", "application/json").POST(body);
-        assertEquals(200, send(release).statusCode());
+        post("release", Map.of("token", stored().get("token")));
+    }
+
+    /** Makes a call for the key without the client. It must succeed. */
+    JsonNode post(String action, Map<String, Object> fields) throws Exception {
+        var body = HttpRequest.BodyPublishers.ofString(Json.MAPPER.writeValueAsString(fields));
+        var request = request("/v1/keys/" + key + "/" + action).header("Content-Type", "application/json");
+        var response = send(request.POST(body));
+        assertEquals(2, response.statusCode() / 100, response.body());
+        return Json.parse(response.body());
     }
 
     static <T> T never(Object argument) {
@@ -97,7 +104,8 @@ abstract class ProxiedTest {
             String action = exchange.getRequestURI().getPath().replaceAll(".*/", "");
             String body = new String(exchange.getRequestBody().readAllBytes(), UTF_8);
             sent.put(action, Json.parse(body));
-            var request = request(exchange.getRequestURI().toString()).POST(HttpRequest.BodyPublishers.ofString(body));
+            var request = request(exchange.getRequestURI().toString())
+                    .method(exchange.getRequestMethod(), HttpRequest.BodyPublishers.ofString(body));
             for (String name : List.of("Content-Type", "Onced-Cluster", "Onced-Tenant")) {
                 exchange.getRequestHeaders().getOrDefault(name, List.of()).forEach(one -> request.header(name, one));
             }

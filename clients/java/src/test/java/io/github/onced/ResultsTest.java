@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.PropertyNamingStrategies;
@@ -36,6 +37,67 @@ class ResultsTest extends ProxiedTest {
         assertEquals(new Changed(Long.MAX_VALUE, null), onced.once(key, Changed[].class).run(attempt -> null)[0]);
     }
 
+    record Batch(List<Changed> items) {
+        public List<Long> getIds() {
+            return items.stream().map(Changed::payoutId).toList();
+        }
+
+        @JsonProperty
+        public Map<String, Integer> totals() {
+            return Map.of("items", items.size());
+        }
+    }
+
+    record Aliased(List<String> items) {
+        public List<String> getIds() {
+            return items;
+        }
+    }
+
+    static final class Computed {
+        public String id = "a";
+
+        public List<String> getIds() {
+            return List.of(id);
+        }
+    }
+
+    static final class Filled {
+        private final List<String> list = new ArrayList<>();
+
+        public List<String> getIds() {
+            return list;
+        }
+    }
+
+    private static <T> T replay(Onced client, Class<T> type, T result) {
+        Call<T> call = client.once(UUID.randomUUID().toString(), type);
+        call.run(attempt -> result);
+        return call.run(ProxiedTest::never);
+    }
+
+    @Test
+    void replaysComputedCollections() throws Exception {
+        Batch batch = new Batch(List.of(new Changed(1, "a")));
+        assertEquals(batch, replay(onced, Batch.class, batch));
+        assertEquals(batch, replay(onced, Batch[].class, new Batch[] {batch})[0]);
+        assertEquals(List.of("a"), replay(onced, Aliased.class, new Aliased(List.of("a"))).items());
+        assertEquals(List.of("a"), replay(onced, Computed.class, new Computed()).getIds());
+        try (Onced custom = client(MINUTE).objectMapper(new ObjectMapper()).build()) {
+            assertEquals(batch, replay(custom, Batch.class, batch));
+        }
+        Call<Batch> call = onced.once(key, Batch.class).timeout(MINUTE).lookup(question -> Optional.of(batch));
+        assertThrows(AssertionError.class, () -> call.run(ProxiedTest::never));
+        assertEquals(batch, call.run(ProxiedTest::never));
+    }
+
+    @Test
+    void replaysAListThatHasOnlyAGetter() {
+        Filled filled = new Filled();
+        filled.getIds().add("a");
+        assertEquals(List.of("a"), replay(onced, Filled.class, filled).getIds());
+    }
+
     @Test
     void replaysVoid() {
         assertNull(onced.once(key, Void.class).run(attempt -> null));
@@ -47,7 +109,7 @@ class ResultsTest extends ProxiedTest {
         List<Object> cycle = new ArrayList<>();
         cycle.add(cycle);
         try (Onced direct = TestNode.shared().client().build()) {
-            for (Object result : List.of(new Object(), cycle, "x".repeat(1 << 20), "x".repeat(12 << 20))) {
+            for (Object result : List.of(new Object(), cycle, "x".repeat(1 << 20), "x".repeat(8 << 20))) {
                 Call<Object> call = direct.once(UUID.randomUUID().toString(), Object.class);
                 assertTrue(result == call.run(attempt -> result));
                 assertCode("response_not_kept", () -> call.run(ProxiedTest::never));
