@@ -2,7 +2,10 @@
 declare(strict_types=1);
 
 /** The work throws this exception only if it is sure that nothing has happened. */
-final class NotExecuted extends RuntimeException {}
+final class NotExecuted extends RuntimeException {
+    /** The hrtime at which it has last released a key. It says nothing about work that was running by then. */
+    public int|float $usedAt = 0;
+}
 
 final class OncedError extends RuntimeException {
     public function __construct(public readonly string $errorCode, string $detail, public readonly string $retry = 'same_key',
@@ -20,12 +23,16 @@ final class Onced {
         self::check($clusterId && !preg_match('/\s/', $clusterId . $token), 'the cluster ID is missing, or it or the token has white space');
     }
 
-    /** Runs $work once for each key. $work returns an array. $lookup returns the same array, or Onced::NOT_FOUND. */
+    /**
+     * Runs $work once for each key. $work returns an array. $lookup returns the same array, or Onced::NOT_FOUND.
+     * While the key or the order is busy, the call waits for up to $wait seconds.
+     */
     public function once(string $key, string $request, int $timeout, callable $work, ?callable $lookup = null,
         ?array $pays = null, ?callable $orderStatus = null, ?callable $declined = null,
-        ?string $account = null, bool $lookupByAccount = false, string $retention = '24h'): ?array {
+        ?string $account = null, bool $lookupByAccount = false, string $retention = '24h', float $wait = 0): ?array {
         self::check(preg_match('/^[\w.:@-]+$/D', $account ?? '-') === 1, 'the account is not a valid tenant');
         self::check($timeout > 0 && isset($pays) === isset($orderStatus), 'the timeout must be positive, and pays and orderStatus need each other');
+        self::check($wait >= 0 && $wait <= 60, 'wait must be from 0 to 60 seconds');
         $call = fn (string $name, array $body): array => $this->call(rawurlencode($key) . "/$name", $body, $account);
         $responseOf = function (array $result) use ($declined): array {
             $json = json_encode($result, JSON_THROW_ON_ERROR | JSON_PRESERVE_ZERO_FRACTION);
@@ -36,12 +43,22 @@ final class Onced {
         $fields = ['fingerprint' => hash('sha256', $request), 'timeout' => "{$timeout}s", 'lease' => ($timeout + 5) . 's',
             'retention' => $retention, 'lookup' => $lookup ? ['by_account' => $account === null || $lookupByAccount] : null];
 
+        $waitUntil = hrtime(true) + $wait * 1e9;
+        $pause = 50_000;
         for ($round = 0, $answer = []; $round < 6; $round++) {
             [$owner, $sentAt] = [bin2hex(random_bytes(16)), hrtime(true)];
             try {
                 $reply = $call('reserve', $fields + ['owner' => $owner, 'pays' => $pays === null ? null : $pays + $answer]);
             } catch (OncedError $error) {
                 if ($error->errorCode === 'unavailable') self::orNull(fn () => $call('release', ['owner' => $owner]));
+                $isBusy = $error->retry === 'same_key' && preg_match('/in_progress|outcome_unknown/', $error->errorCode);
+                $microsLeft = ($waitUntil - hrtime(true)) / 1000;
+                if ($isBusy && $microsLeft > 0) {
+                    $pause = min(2 * $pause, 1_000_000); // Each reserve can cause a lookup at the provider.
+                    usleep((int) min($pause, $microsLeft));
+                    [$round, $answer] = [-1, []];
+                    continue;
+                }
                 throw $error->errorCode === 'stale_token' ? new OncedError('unavailable', 'the reservation has ended') : $error;
             }
             [$question, $answer] = [$reply['question'] ?? null, []];
@@ -50,9 +67,8 @@ final class Onced {
             } elseif ($question['order'] ?? false) {
                 $answer = ['answer' => ['token' => $question['token'], 'status' => self::orNull($orderStatus) ?? 'unknown']];
             } elseif ($question) {
-                $finding = self::orNull(fn () => match ($found = $lookup()) {
+                $finding = self::orNull(fn () => match ($found = self::findWith($lookup)) {
                     self::NOT_FOUND => ['outcome' => 'not_executed'],
-                    null, false, [] => throw new UnexpectedValueException('the lookup must return a result or Onced::NOT_FOUND'),
                     default => ['outcome' => 'executed', 'response' => $responseOf($found)],
                 }) ?? ['outcome' => 'unknown'];
                 self::orNull(fn () => $call('answer', ['token' => $question['token']] + $finding));
@@ -65,13 +81,25 @@ final class Onced {
         throw new OncedError('unavailable', 'the work could not start yet');
     }
 
+    /** Runs a lookup, and throws if its result could also mean that it has found nothing. */
+    private static function findWith(callable $lookup): array|string {
+        $found = $lookup();
+        $json = json_decode(json_encode($found, JSON_THROW_ON_ERROR), true); // A list can be an object, such as a collection.
+        $isEmpty = !$json || ($json['data'] ?? null) === [] || ($json['rows'] ?? null) === [];
+        self::check(!$isEmpty, 'the lookup has returned an empty value; return the result or Onced::NOT_FOUND');
+        return $found;
+    }
+
     private static function run(callable $call, int $token, callable $respond): ?array {
+        $startedAt = hrtime(true);
         try {
             $response = $respond();
-        } catch (NotExecuted $error) {
-            self::orNull(fn () => $call('release', ['token' => $token]));
-            throw new OncedError('unavailable', 'the work was not executed', previous: $error);
         } catch (Throwable $error) {
+            if ($error instanceof NotExecuted && $error->usedAt < $startedAt) {
+                $error->usedAt = hrtime(true);
+                self::orNull(fn () => $call('release', ['token' => $token]));
+                throw new OncedError('unavailable', 'the work was not executed', previous: $error);
+            }
             self::orNull(fn () => $call('complete', ['token' => $token, 'outcome' => 'unknown', 'reason' => $error::class]));
             throw new OncedError('outcome_unknown', "the work may have had an effect: {$error->getMessage()}", previous: $error);
         }
@@ -94,6 +122,11 @@ final class Onced {
             $status = $stream ? (int) substr(stream_get_meta_data($stream)['wrapper_data'][0], 9, 3) : 0;
             $reply = $stream ? json_decode((string) @stream_get_contents($stream), true) : null;
             if (is_array($reply) && $status < 300) return $reply;
+            if ($status === 413 && isset($body['response']['body'])) { // The node's limit can be lower than the default.
+                unset($body['response']['body']);
+                $body['response']['body_omitted'] = true;
+                return $this->call($path, $body, $account);
+            }
             if (isset($reply['retry']) && $status < 500) throw new OncedError($reply['code'], $reply['detail'], $reply['retry'], $reply['retry_after'] ?? 1);
             $this->nodes[] = array_shift($this->nodes);
         }
