@@ -3,8 +3,10 @@ package io.github.onced;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URLEncoder;
-import java.security.*;
-import java.util.*;
+import java.security.GeneralSecurityException;
+import java.security.MessageDigest;
+import java.util.Arrays;
+import java.util.Base64;
 
 /** Identifies a record. The account can be null. */
 record Key(String name, String scope, String account) {

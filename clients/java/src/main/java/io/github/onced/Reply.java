@@ -2,7 +2,8 @@ package io.github.onced;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.net.http.HttpResponse;
-import java.util.*;
+import java.util.Map;
+import java.util.Set;
 
 /** The result of one request. The status is 0 without a response, and the cluster is empty if none is named. */
 record Reply(int status, JsonNode json, String cluster, int members, String detail, boolean hadNoEffect) {

@@ -3,10 +3,12 @@ package io.github.onced;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.fasterxml.jackson.databind.*;
-import com.fasterxml.jackson.databind.node.*;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
-import java.util.*;
+import java.util.List;
+import java.util.Set;
 import java.util.function.Predicate;
 
 /** Converts between results and the responses that store them. */
