@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"time"
 
 	"github.com/onced/onced"
@@ -166,6 +167,7 @@ func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) 
 			Lease: cmp.Or(o.Lease, onced.DefaultLease), Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
 		},
 	}}
+	warnOfUncompared(reflect.ValueOf(o.Request), orDefaultLog(t.Log), 0)
 	if o.Account != "" {
 		t.Request.Tenant = onced.TenantOf(o.Account)
 	}

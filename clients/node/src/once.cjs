@@ -12,6 +12,7 @@ const { checkFunction, perform } = require('./perform.cjs')
 const { newOperation } = require('./steps.cjs')
 const { readSubject } = require('./subject.cjs')
 const { identifyValue } = require('./tags.cjs')
+const { warnOfUncompared } = require('./uncompared.cjs')
 const { runCall } = require('./unmatched.cjs')
 
 /** @import { Backend, Find } from './types.cjs' */
@@ -32,6 +33,7 @@ const registeredAs = Symbol.for('onced.lookup')
 async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
   checkFunction('once', fn)
   const settings = readOperationOptions(options, onceOptions)
+  warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
   const payment = pays && new Payment(pays, accountOf(account), client.log)

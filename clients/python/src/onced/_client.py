@@ -39,6 +39,7 @@ from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
 from ._transactions import _name_of, _warn_of_transaction, _warn_of_transaction_async
 from ._transport import _Node, _decode_result, _path, _shorten, _with_durations
+from ._uncompared import _warn_of_uncompared
 from ._unmatched import _note_protection
 
 
@@ -209,6 +210,7 @@ class Client:
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
+        _warn_of_uncompared(request, self.log)
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
