@@ -139,6 +139,13 @@ func (p *provider) hold(t *testing.T, at point) *hold {
 	return h
 }
 
+// bookLate responds to the next charge with 504, and returns a function that books it after all.
+func (p *provider) bookLate(t *testing.T) (book func()) {
+	h := p.hold(t, beforeBooking)
+	h.timeOut()
+	return func() { p.plant(h.wait(t)) }
+}
+
 func (p *provider) nextHold() (h *hold) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

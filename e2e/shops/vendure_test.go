@@ -189,6 +189,16 @@ func (v *vendure) testFailures(t *testing.T) {
 			o.wantPaid(t, 1000)
 		})
 	}
+	t.Run("decline and late charge", func(t *testing.T) {
+		o := v.order(t)
+		o.payWith("onced-card", "declined").want(t, vendureDeclined)
+		book := v.provider.bookLate(t)
+		o.pay().want(t, vendureUnconfirmed)
+		o.pay().want(t, vendureUnconfirmed)
+		book()
+		o.pay().want(t, vendurePaid)
+		o.wantPaid(t, 1000)
+	})
 	t.Run("onced is down", func(t *testing.T) {
 		o := v.order(t)
 		v.onced.Nodes[0].Kill()

@@ -14,6 +14,7 @@ from oscar.core.loading import get_model
 import onced
 
 from . import provider
+from .models import Purchase
 
 TIME_LIMIT = 30  # the seconds after which the provider can no longer book an interrupted charge
 DECLINED = "Your card was declined. Please try another one."
@@ -59,6 +60,12 @@ def pay(order: str, amount: int, currency: str, card: str) -> str:
 @method_decorator(transaction.non_atomic_requests, name="dispatch")
 class PaymentDetailsView(views.PaymentDetailsView):
     reference: Optional[str] = None  # the ID of the payment, unless the order is free
+
+    def generate_order_number(self, basket: Any) -> str:
+        """Returns the basket's first number for every attempt, because onced would allow a charge for each number."""
+        number = super().generate_order_number(basket)
+        purchase, _ = Purchase.objects.get_or_create(basket_id=basket.id, defaults={"number": number})
+        return str(purchase.number)
 
     def freeze_basket(self, basket: Any) -> None:
         """Leaves the basket open. After a crash, a frozen one would be replaced, and paid again as a new order."""

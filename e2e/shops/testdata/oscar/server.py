@@ -26,6 +26,6 @@ if not connection.introspection.table_names():
 if settings.PROTECTED:
     from checkout import provider, views
 
-    provider.TIMEOUT, views.TIME_LIMIT = 4, 6  # Each crash makes a test wait for the time limit.
+    provider.TIMEOUT, views.TIME_LIMIT = 4, int(os.environ.get("TIME_LIMIT", 6))  # Each crash makes a test wait for the time limit.
 
 run("127.0.0.1", int(os.environ["PORT"]), application, threading=True)

@@ -18,7 +18,7 @@ MIDDLEWARE = [
     "django.middleware.csrf.CsrfViewMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
     "django.contrib.messages.middleware.MessageMiddleware",
-    "oscar.apps.basket.middleware.BasketMiddleware",
+    "checkout.middleware.BasketMiddleware" if PROTECTED else "oscar.apps.basket.middleware.BasketMiddleware",
 ]
 TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True, "OPTIONS": {"context_processors": [
     "django.template.context_processors.request",
@@ -32,11 +32,12 @@ LOGGING = {"version": 1, "disable_existing_loggers": False, "root": {"handlers":
            "formatters": {"plain": {"format": "%(levelname)s %(name)s: %(message)s"}},
            "handlers": {"console": {"class": "logging.StreamHandler", "formatter": "plain"}}}
 AUTHENTICATION_BACKENDS = ["oscar.apps.customer.auth_backends.EmailBackend"]
+PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]  # The default is slow.
 HAYSTACK_CONNECTIONS = {"default": {"ENGINE": "haystack.backends.simple_backend.SimpleEngine"}}
 EMAIL_BACKEND = "django.core.mail.backends.locmem.EmailBackend"
 ALLOWED_HOSTS = ["127.0.0.1"]
 MEDIA_ROOT = os.environ["MEDIA_ROOT"]
-ROOT_URLCONF = "urls"
+ROOT_URLCONF = os.environ.get("URLCONF", "urls")
 SECRET_KEY = "only for tests"
 SITE_ID = 1
 STATIC_URL = "/static/"

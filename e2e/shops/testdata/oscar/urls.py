@@ -16,7 +16,6 @@ from oscar.apps.basket.models import Basket
 from oscar.apps.checkout.signals import post_payment, pre_payment
 from oscar.apps.checkout.views import PaymentDetailsView
 from oscar.apps.order.signals import order_placed
-from oscar.apps.order.utils import OrderNumberGenerator
 
 POINTS = {pre_payment: "pre_payment", post_payment: "post_payment", order_placed: "order_placed"}
 current = threading.local()
@@ -32,7 +31,7 @@ def pause(signal, view=None, **kwargs):
 
 
 def number(request):
-    return HttpResponse(str(OrderNumberGenerator().order_number(request.basket)))
+    return HttpResponse(str(100000 + request.basket.id))
 
 
 def state(request, number):
