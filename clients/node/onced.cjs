@@ -4006,6 +4006,37 @@ function registerOperation(client, name, fn, options) {
   return Object.assign(callLatest, { close: registration.close })
 }
 
+// ---- uncompared.cjs -------------------------------------------------------------------------------------------------
+//
+// The warning about parts of a request that neither its fingerprint nor its tag covers.
+
+/** @type {Set<string>} */
+const warnedClasses = new Set()
+
+/**
+ * Logs each class whose content JSON cannot see, once per process. An error would break working programs.
+ * @param {unknown} request
+ * @param {{ warn(message: string): void }} log
+ * @returns {void}
+ */
+function warnOfUncompared(request, log) {
+  JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (type) return ['Map', 'Set'].includes(type) ? [...value] : null
+    if (!value || typeof value !== 'object' || Array.isArray(value)) return value
+    const { constructor = Object } = Object.getPrototypeOf(value) ?? {}
+    const { name } = constructor
+    if (name === 'Object' || warnedClasses.has(name)) return value
+    // Only the source of a class shows its private fields.
+    if (Object.keys(value).length === 0 || /this\.#\w+\s*=/.test(constructor)) {
+      warnedClasses.add(name)
+      log.warn(`onced: the private content of the ${name} in request is not compared, so other content gets the first ` +
+        'result; pass a plain object, or add a toJSON method')
+    }
+    return value
+  })
+}
+
 // ---- once.cjs -------------------------------------------------------------------------------------------------------
 //
 // Client.once and Client.lookup.
@@ -4028,6 +4059,7 @@ const registeredAs = Symbol.for('onced.lookup')
 async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
   checkFunction('once', fn)
   const settings = readOperationOptions(options, onceOptions)
+  warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
   const payment = pays && new Payment(pays, accountOf(account), client.log)
@@ -7509,4 +7541,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.a40648cec0a7e4f8')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.5b27cc11bde5ec9b')] ??= module.exports

@@ -5025,6 +5025,40 @@ def _drain_at_exit() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# The warning about parts of a request that its fingerprint misses. An error would break working programs.
+
+_warned_types: set[type] = set()
+
+
+def _warn_of_uncompared(request: Any, log: logging.Logger) -> None:
+    """Logs the private attributes of pydantic's models, and the repeated fields of forms, once for each type."""
+    pending = [request]
+    seen: dict[int, Any] = {}  # It keeps the values, so that their IDs are not reused.
+    while pending:
+        value = pending.pop()
+        if id(value) in seen:
+            continue
+        seen[id(value)] = value
+        kind = type(value)
+        lost = []
+        if isinstance(value, (list, tuple)):
+            pending += value
+        elif isinstance(value, Mapping):
+            pending += value.values()
+            if hasattr(kind, "getlist"):
+                lost = [name for name in value if len(kind.getlist(value, name)) > 1]
+        elif hasattr(kind, "__pydantic_private__"):
+            pending += [getattr(value, name, None) for name, field in kind.model_fields.items() if not field.exclude]
+            lost = list(value.__pydantic_private__ or ())
+        else:
+            pending += [getattr(value, name, None) for name in getattr(kind, "__dataclass_fields__", ())]
+        if lost and kind not in _warned_types:
+            _warned_types.add(kind)
+            log.warning("%.200r of the %s in request is not fully compared, so other values get the first result; "
+                        "pass a dict with all values that count", lost, kind.__name__)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Lists the routes of an application. Whatever cannot be listed counts as a route that can match anything.
 
 # In the path of an _Endpoint, these stand for some text in one segment, and for anything from here on.
@@ -5673,6 +5707,7 @@ class Client:
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
+        _warn_of_uncompared(request, self.log)
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
