@@ -18,6 +18,7 @@ const (
 	pretixReceipt     = "Paid"
 	pretixDeclined    = "Your card was declined"
 	pretixNoResponse  = "The payment provider did not respond"
+	pretixServerError = "Internal Server Error"
 	pretixBusy        = "We are still working on an earlier request"
 	pretixRefused     = "This has already been done"
 	pretixUnconfirmed = "We could not confirm"
@@ -27,12 +28,13 @@ func TestPretix(t *testing.T) {
 	s := startPretix(t)
 	t.Run("without onced", s.testUnprotected)
 	t.Run("with onced", func(t *testing.T) {
-		s := s.behindGateways(t)
+		s := s.behindGateways(t, "2s")
 		s.testClicks(t)
 		s.testDeclines(t)
 		s.testFailures(t)
 		t.Run("browser", s.testBrowser)
 	})
+	t.Run("late charge", func(t *testing.T) { s.behindGateways(t, "10m").testLateCharge(t) })
 }
 
 // sequence runs a subtest with the order of a new customer, who has entered the card.
@@ -114,7 +116,7 @@ func (s pretix) testUnprotected(t *testing.T) {
 	chargesTwice("two tabs", func(o pretixOrder) { o.overlap(o.tabs()) })
 	chargesTwice("504 after the charge", func(o pretixOrder) {
 		o.provider.hold(o.t, afterBooking).timeOut()
-		o.pay().want(o.t, pretixNoResponse)
+		o.pay().want(o.t, pretixServerError)
 		o.enterCard("good")()
 	})
 	chargesTwice("kill after the charge", func(o pretixOrder) {
@@ -185,11 +187,33 @@ func (s pretix) testDeclines(t *testing.T) {
 	})
 }
 
+// testLateCharge shows why the gateway needs a 5xx. After a decline, an attempt times out, and the customer retries
+// before the provider books it.
+func (s pretix) testLateCharge(t *testing.T) {
+	s.sequence(t, "a 5xx charges once", "declined", func(t *testing.T, o pretixOrder) {
+		o.pay().want(t, pretixDeclined)
+		book := o.provider.bookLate(t)
+		o.enterCard("good")().want(t, pretixServerError)
+		o.enterCard("good")().want(t, pretixUnconfirmed)
+		book()
+		o.enterCard("good")().want(t, pretixRefused)
+		o.want(pretixPending, "declined", "succeeded")
+	})
+	s.sequence(t, "a redirect charges twice", "declined", func(t *testing.T, o pretixOrder) {
+		o.pay().want(t, pretixDeclined)
+		book := o.provider.bookLate(t)
+		o.enterCard("redirects")().want(t, pretixNoResponse)
+		o.enterCard("good")().want(t, pretixReceipt)
+		book()
+		o.want(pretixPaid, "declined", "succeeded", "succeeded")
+	})
+}
+
 // testFailures interrupts the first payment. If that has charged, the order stays pending: a gateway cannot complete it.
 func (s pretix) testFailures(t *testing.T) {
 	s.sequence(t, "504 after the charge", "good", func(t *testing.T, o pretixOrder) {
 		o.provider.hold(t, afterBooking).timeOut()
-		o.pay().want(t, pretixNoResponse)
+		o.pay().want(t, pretixServerError)
 		o.enterCard("good")().want(t, pretixRefused)
 		o.want(pretixPending, "succeeded")
 	})
@@ -198,8 +222,8 @@ func (s pretix) testFailures(t *testing.T) {
 		s.testCrash(t, afterBooking, pretixRefused, pretixPending, 2000)
 		eventually(t, func() error {
 			status, err := s.cluster.Nodes[0].Status(t.Context())
-			if n := status.UnconfirmedOrders.Count; err == nil && n != 3 {
-				return fmt.Errorf("the status reports %d unconfirmed orders, want 3", n)
+			if n := status.UnconfirmedOrders.Count; err == nil && n != 4 {
+				return fmt.Errorf("the status reports %d unconfirmed orders, want 4: one timeout and three crashes", n)
 			}
 			return err
 		})

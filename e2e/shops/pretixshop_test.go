@@ -46,10 +46,11 @@ func startPretix(t *testing.T) pretix {
 }
 
 // behindGateways returns the same shop behind three gateways. Customers use the first one.
-func (s pretix) behindGateways(t *testing.T) pretix {
+func (s pretix) behindGateways(t *testing.T, timeLimit string) pretix {
 	lookup := httptest.NewServer(http.HandlerFunc(s.serveLookup))
 	t.Cleanup(lookup.Close)
-	config := strings.NewReplacer("http://PRETIX", s.url, "http://LOOKUP", lookup.URL).Replace(readFile(t, "testdata/pretix/gateway.yaml"))
+	placeholders := strings.NewReplacer("http://PRETIX", s.url, "http://LOOKUP", lookup.URL, "LIMIT", timeLimit)
+	config := placeholders.Replace(readFile(t, "testdata/pretix/gateway.yaml"))
 	s.cluster = startOnced(t, 3, func(n *nodes.Node) {
 		gateway := map[string]any{"addr": n.Gateway}
 		must(t, yaml.Unmarshal([]byte(config), gateway))

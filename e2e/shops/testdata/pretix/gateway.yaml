@@ -1,4 +1,5 @@
-# The gateway in front of pretix. The test replaces the two addresses.
+# The gateway in front of pretix. The test replaces the two addresses and the time limit.
+# It is safe only with a payment plugin that lets a provider's timeout become a 5xx (docs/choose.md).
 service: pretix
 upstream: http://PRETIX
 account: cookie:pretix_session # With HTTPS, its name is __Host-pretix_session.
@@ -8,7 +9,7 @@ routes:
   - match: GET /{org}/{event}/order/{code}/{secret}/pay/{id}/complete
     key: optional
     keep_headers: [Set-Cookie]
-    lookup_after: 2s # This keeps the test short. A real limit must exceed the plugin's timeout.
+    lookup_after: LIMIT # A real limit must exceed the plugin's timeout.
     pays: &pays
       order: [path:org, path:event, path:code]
       lookup: GET http://LOOKUP/status/{org}/{event}/{code}
@@ -17,5 +18,5 @@ routes:
   - match: POST /{org}/{event}/order/{code}/{secret}/pay/{id}/confirm
     key: optional
     keep_headers: [Set-Cookie]
-    lookup_after: 2s
+    lookup_after: LIMIT
     pays: *pays

@@ -32,9 +32,14 @@ class Card(BasePaymentProvider):
             "card": request.session["payment_card_number"],
         }
         status = requests.post(os.environ["PROVIDER_URL"] + "/charges", json=charge, timeout=30).status_code
+        if status == 402:
+            payment.fail()
+            raise PaymentException("Your card was declined.")
         if status != 201:
             payment.fail()
-            raise PaymentException("Your card was declined." if status == 402 else "The payment provider did not respond.")
+            # The gateway needs a 5xx, but pretix turns a PaymentException into a redirect. One card makes that mistake.
+            error = PaymentException if charge["card"] == "redirects" else RuntimeError
+            raise error("The payment provider did not respond.")
         payment.confirm()
 
 
