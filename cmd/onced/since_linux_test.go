@@ -27,11 +27,11 @@ func TestBulkReleaseSparesAnEarlierIncident(t *testing.T) {
 	o.leaveUnknown(t, "uncharged", "", "POST /charge", 5)
 
 	const release = "onced keys resolve --all-tenants --route"
-	summary := g.run(1, release, "OLDEST", "10m", "1ms --dry-run >/dev/null")
+	summary := g.run(1, release, "OLDEST", "START", "1h", "10m", "1ms --dry-run >/dev/null")
 	if !strings.Contains(summary, "it crashed") || !strings.Contains(summary, "did not respond") {
 		t.Error("standard error does not show both incidents")
 	}
-	g.run(1, release, "skipped 5 keys", "1h", start, "10m", "1ms --yes --output json >result")
+	g.run(1, release, "skipped 5 keys", "START", start, "10m", "1ms --yes --output json >result")
 	if got := readFile(t, g.dir+"/result"); got != `{"settled":5,"changed":0,"failed":0}`+"\n" {
 		t.Errorf("standard output is %q", got)
 	}
@@ -42,7 +42,7 @@ func TestBulkReleaseSparesAnEarlierIncident(t *testing.T) {
 			t.Errorf("want %d retries of %s to run, got %v: %s", want, tenant, err, out)
 		}
 	}
-	for _, flags := range []string{"--since=", "--since=15:40", "--since=1h order-1"} {
+	for _, flags := range []string{"--since=", "--since=START", "--since=15:40", "--since=1h order-1"} {
 		args := strings.Fields("keys resolve --outcome released --reason r --dry-run " + flags)
 		if _, stderr, code := invoke(t, o.env(), args...); code != exitRefused {
 			t.Errorf("%s: exit code %d, %s", flags, code, stderr)
