@@ -70,7 +70,7 @@ func TestUnrecordedRequestsAreReported(t *testing.T) {
 		name, key, cure string
 		route           Route
 	}{
-		{"lookup", "k", "; see", probing},
+		{"lookup", "k", ", and check whether", probing},
 		{"quoted key", `"k"`, ", and import their keys", probing},
 		{"no lookup", "k", ", and import their keys", Route{Match: probing.Match}},
 	} {

@@ -68,6 +68,8 @@ func (ob *observation) warnUnrecorded() {
 	findsKey := o.policy.CanProbe() && !ob.keyHidden
 	if !findsKey && !o.policy.HasPays() {
 		cure += ", and import their keys, because no lookup can find them"
+	} else {
+		cure += ", and check whether it also needs an import"
 	}
 	if o.g.logLimit.due(o.policy.Match, cure) {
 		o.g.Logger.Warn("gateway: observed requests ran without a record, so their retries can run again: "+

@@ -78,8 +78,9 @@ func describeGapStart(routes []*onced.RouteState) string {
 On routes with a lookup or pays, new keys first wait for timeout plus lookup_after.
 Then each new key is looked up, for one retention period.
 
-A gap does not cover middleware, once_per, or keys that were quoted or came from
-key_from. Import those keys; see docs/rollout.md#sell-without-a-majority.
+A gap does not cover middleware, once_per, pays without proof, or keys that were
+quoted or came from key_from. Import those keys before you protect the route; see
+docs/rollout.md#sell-without-a-majority.
 `)
 	return w.String()
 }
