@@ -20,8 +20,20 @@ func (c Credential) TenantWarning(file []Credential, cluster []onced.APIToken) s
 		replaced |= RoleClient // A service changes from client to gateway when it begins to use accounts.
 	}
 	others := slices.Clone(file)
+	var ended []Credential
 	for _, t := range cluster {
-		others = append(others, CredentialOf(t))
+		if !t.Live() {
+			ended = append(ended, CredentialOf(t))
+		} else if t.Name != c.Name {
+			others = append(others, CredentialOf(t))
+		}
+	}
+	// A tenant that was carried over on purpose needs no warning about an earlier mistake, which has been revoked.
+	carriedOver := slices.ContainsFunc(slices.Concat(others, ended), func(other Credential) bool {
+		return other.Roles&replaced != 0 && other.Tenant == c.Tenant
+	})
+	if !carriedOver || c.DefaultTenant() == FallbackTenant {
+		others = append(ended, others...)
 	}
 	names := map[string]string{} // one token for each tenant
 	for _, other := range others {

@@ -32,3 +32,21 @@ func TestTenantWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestTenantWarningAfterRevocation(t *testing.T) {
+	for _, c := range []struct {
+		live, revoked, next string
+		warns               bool
+	}{
+		{"shop", "default", "shop", false}, // The operator has followed the first warning.
+		{"default", "shop", "default", true},
+	} {
+		cluster := []onced.APIToken{
+			{Name: "live", Tenant: c.live, Roles: []string{"gateway"}, State: onced.APITokenActive},
+			{Name: "revoked", Tenant: c.revoked, Roles: []string{"gateway"}, State: onced.APITokenRevoked},
+		}
+		if got := (Credential{"new", c.next, RoleGateway}).TenantWarning(nil, cluster); (got != "") != c.warns {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
