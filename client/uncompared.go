@@ -23,6 +23,9 @@ func warnOfUncompared(v reflect.Value, log *slog.Logger, depth int) {
 	case reflect.Pointer, reflect.Interface:
 		warnOfUncompared(v.Elem(), log, depth+1)
 	case reflect.Slice, reflect.Array, reflect.Map:
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return
+		}
 		for _, element := range v.Seq2() {
 			warnOfUncompared(element, log, depth+1)
 		}

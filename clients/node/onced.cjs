@@ -4023,6 +4023,7 @@ function warnOfUncompared(request, log) {
   JSON.stringify(request, (_, value) => {
     const type = extraTypeOf(value)
     if (type) return ['Map', 'Set'].includes(type) ? [...value] : null
+    if (value?.type === 'Buffer') return null // from its toJSON
     if (!value || typeof value !== 'object' || Array.isArray(value)) return value
     const { constructor = Object } = Object.getPrototypeOf(value) ?? {}
     const { name } = constructor
@@ -7541,4 +7542,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.5b27cc11bde5ec9b')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.584b28933abb43b4')] ??= module.exports

@@ -16,6 +16,7 @@ function warnOfUncompared(request, log) {
   JSON.stringify(request, (_, value) => {
     const type = extraTypeOf(value)
     if (type) return ['Map', 'Set'].includes(type) ? [...value] : null
+    if (value?.type === 'Buffer') return null // from its toJSON
     if (!value || typeof value !== 'object' || Array.isArray(value)) return value
     const { constructor = Object } = Object.getPrototypeOf(value) ?? {}
     const { name } = constructor
