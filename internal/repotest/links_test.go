@@ -26,6 +26,15 @@ var releasedLinks = map[string]string{
 		notifications.md payments.md recipes.md#django-transactions routes.md#fingerprints routes.md#large-responses
 		tokens.md#after-a-restore troubleshooting.md#a-key-is-stuck troubleshooting.md#a-named-operation-has-stopped
 		troubleshooting.md#a-node-does-not-start upgrade.md`,
+	"1.1.0": `api.md authorize.md#keys-of-the-issuer clients.md cluster.md#add-a-node cluster.md#load-balancers
+		cluster.md#move-nodes cluster.md#replace-a-node errors.md guards.md#declines guards.md#in-your-service
+		install.md#clients install.md#java-from-a-clone lookups.md#pass-the-key-to-the-provider
+		monitoring.md#notifications monitoring.md#rotate-the-secret once.md once.md#if-the-work-fails
+		once.md#results payments.md#clients-without-keys payments.md#name-the-order
+		payments.md#what-proof-changes quickstart.md rotation.md#a-missing-or-wrong-key
+		rotation.md#rotate-the-key security.md#after-a-restore spec.md steps.md#named-operations
+		troubleshooting.md#a-disk-is-slow troubleshooting.md#an-order-is-unconfirmed upgrade.md#from-010
+		write-a-client.md`,
 }
 
 func TestReleasedLinks(t *testing.T) {
