@@ -34,13 +34,13 @@ jobs:
       - run: git config --system safe.directory '*' # The runner's user owns the clone, and root runs the checks.
       - shell: bash
         run: |
+          export DOCKER_HOST=unix:///nonexistent # The runner's engine could not mount this container's files.
           [[ -n $PART ]] || exec .ci/run
           names=$(scripts/test --list)
           mapfile -t checks < <(awk -v part="$PART" 'NR % 3 + 1 == part && $1 != "kubernetes" { print $1 }' <<<"$names")
           .ci/run "${checks[@]}"
         env:
           PART: ${{ inputs.part }}
-          DOCKER_HOST: unix:///nonexistent # The runner's engine could not mount this container's files.
       - uses: actions/upload-artifact@v4
         if: always()
         with:
