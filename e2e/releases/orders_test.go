@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// This file records and checks what the feature levels 9 and 10 store.
+// This file records and checks what the feature levels 9 to 11 store.
 
 // orderPayments use pays. The lookup says unpaid unless a request has X-Status, so only the records can refuse a new key.
 func orderPayments() []payment {
@@ -33,6 +33,33 @@ func orderPayments() []payment {
 	}
 }
 
+// keylessPayments have no keys, so only the records of their orders can refuse them.
+func keylessPayments() []payment {
+	paid, unknown := orderAt("/key/none/paid/"), orderAt("/key/none/unknown/").with("X-Then: 500")
+	return []payment{pay("keyless-paid", paid, paid.newKey()), pay("keyless-unknown", unknown, unknown.newKey())}
+}
+
+// failPayments completes two payments through the API with a 502, which is a result only if a header says so.
+func (r *recorder) failPayments() {
+	for _, p := range []struct{ order, headers, state string }{
+		{"api-failed", `[]`, "unknown"},
+		{"api-executed", `[["Onced-Outcome","executed"]]`, "completed"},
+	} {
+		post := func(call, format string, args ...any) request {
+			return r.api("gateway", "acme", "POST "+keyPath("", p.order, call), fmt.Sprintf(format, args...))
+		}
+		const reserve = `{"fingerprint":"v1","owner":"worker-3","timeout":"1h","lease":"1h","pays":{"order":%q%s}}`
+		question := r.call(post("/reserve", reserve, p.order, ""))["question"].(object)
+		answer := fmt.Sprintf(`,"answer":{"token":%.0f,"status":"unpaid"}`, question["token"])
+		token := r.call(post("/reserve", reserve, p.order, answer))["token"]
+		rec := r.call(post("/complete", `{"token":%.0f,"response":{"status":502,"headers":%s}}`, token, p.headers))
+		if rec["state"] != p.state {
+			r.Fatalf("the payment is %s, want the state %s", encode(rec), p.state)
+		}
+		r.keep(p.order, orderAt("/buy/"+p.order).newKey())
+	}
+}
+
 // checkRefusedAttempts looks for the attempts that the rows of orders keep. They are no records, but an erasure counts them.
 func (o *opened) checkRefusedAttempts() {
 	for selection, want := range map[string]float64{
@@ -51,20 +78,31 @@ func (o *opened) checkRefusedAttempts() {
 	}
 }
 
-// checkouts are the calls of the named operation in middleware/operations.go. The order is also the key.
-var checkouts = []struct {
+// checkout is a call of the named operation in middleware/operations.go. The order is also the key.
+type checkout struct {
 	order   string
 	then    string // the header X-Then for some steps, as members of a JSON object
 	stopped string // why the operation waits for an operator
 	done    []string
 	remains string // the step that the current code must run
-}{
-	{order: "finished", done: []string{"stock", "charge", "receipt"}},
-	{order: "failing", then: `"receipt":"500"`, done: []string{"stock", "charge"}, remains: "receipt"},
-	{order: "crashed", then: `"receipt":"hang"`, done: []string{"stock", "charge"}, remains: "receipt"},
-	{order: "replaced", then: `"free":"500"`, done: []string{"stock"}, remains: "free"},
-	{order: "held", then: `"charge":"500"`, stopped: "step", done: []string{"stock", "charge"}, remains: "receipt"},
-	{order: "skipping", then: `"receipt":"500"`, stopped: "code", done: []string{"stock", "charge"}, remains: "receipt"},
+}
+
+// checkouts returns the calls that a release has recorded. Only the first one is finished.
+func checkouts(r release) []checkout {
+	all := []checkout{
+		{order: "finished", done: []string{"stock", "charge", "receipt"}},
+		{order: "failing", then: `"receipt":"500"`, done: []string{"stock", "charge"}, remains: "receipt"},
+		{order: "crashed", then: `"receipt":"hang"`, done: []string{"stock", "charge"}, remains: "receipt"},
+		{order: "replaced", then: `"free":"500"`, done: []string{"stock"}, remains: "free"},
+		{order: "held", then: `"charge":"500"`, stopped: "step", done: []string{"stock", "charge"}, remains: "receipt"},
+	}
+	skipping := checkout{order: "skipping", then: `"receipt":"500"`, done: []string{"stock", "charge"}, remains: "receipt"}
+	if !r.since(level11) { // Later releases pass the operation on.
+		skipping.stopped = "code"
+		return append(all, skipping)
+	}
+	supplied := checkout{order: "supplied", then: `"stock":"large","receipt":"500"`, done: skipping.done, remains: "receipt"}
+	return append(all, skipping, supplied)
 }
 
 func checkoutCall(order, then string) request {
@@ -81,12 +119,16 @@ func (r *recorder) useOperations() {
 			return nil
 		})
 	}
-	for _, c := range checkouts {
+	for _, c := range checkouts(r.release) {
 		if call := checkoutCall(c.order, c.then); c.order == "crashed" {
 			go call.send(r.addrs[call.To])
 		} else {
 			r.send(call)
 		}
+	}
+	if r.release.since(level11) {
+		r.operate("keys", "resolve", "supplied", "--tenant", "acme", "--reason", "asked the warehouse",
+			"--step", "stock", "--outcome", "completed", "--result", `"stock before"`)
 	}
 	r.keep("operation", checkoutCall("finished", ""))
 	r.keep("operation", checkoutCall("finished", `"stock":"402"`))
@@ -119,7 +161,7 @@ func (o *opened) expectStop(old object, rec any) {
 // resumeOperations checks that the unfinished operations block their orders, and that the stopped ones wait. It then does
 // what an operator does for those, and lets the middleware take resumes.
 func (o *opened) resumeOperations() {
-	for _, c := range checkouts[1:] {
+	for _, c := range checkouts(o.release)[1:] {
 		if c.stopped != "" || o.has("backup") {
 			var problem object
 			got := o.send(checkoutCall(c.order, c.then))
@@ -134,7 +176,7 @@ func (o *opened) resumeOperations() {
 			o.Errorf("a new key for the order of the operation %s got %s", c.order, got)
 		}
 	}
-	for _, c := range checkouts[1:] {
+	for _, c := range checkouts(o.release)[1:] {
 		settle := []string{"keys", "resolve", c.order, "--tenant", "acme", "--reason", "asked the provider"}
 		if c.stopped == "step" {
 			o.operate(append(settle, "--step", "charge", "--outcome", "completed", "--result", `"charge before"`)...)
@@ -151,7 +193,7 @@ func (o *opened) resumeOperations() {
 // checkOperations checks that the middleware finishes each operation without a retry, and runs only the step that remains.
 func (o *opened) checkOperations() {
 	var runs []string
-	for _, c := range checkouts[1:] {
+	for _, c := range checkouts(o.release)[1:] {
 		eventually(o.T, func() error {
 			if rec := o.call(o.api("client", "", "GET "+keyPath("", c.order, ""), "")); rec["state"] != "completed" {
 				return fmt.Errorf("the operation is not finished: %s", encode(rec))

@@ -42,7 +42,7 @@ func (p payment) admits(next request) payment {
 	return p
 }
 
-// keyed returns a request of the payment with its name as the key, unless it has a key or the route finds one.
+// keyed returns a request of the payment with its name as the key, unless it has a key or the route needs none.
 func (p payment) keyed(r request) request {
 	hasKey := slices.ContainsFunc(r.Header, func(line string) bool { return strings.HasPrefix(line, "Idempotency-Key:") })
 	if hasKey || strings.HasPrefix(r.Target, "/key/") {
@@ -96,6 +96,9 @@ func payments(r release) []payment {
 	}
 	if r.since(level10) {
 		all = append(all, orderPayments()...)
+	}
+	if r.since(level11) {
+		all = append(all, keylessPayments()...)
 	}
 	return append(all, laterPayments()...)
 }

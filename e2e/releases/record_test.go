@@ -86,6 +86,9 @@ func record(t *testing.T, r release, p programs, dir string) {
 	rec.useAPI("after a restart")
 	rec.startFrontends()
 	rec.usePayments()
+	if r.since(level11) {
+		rec.failPayments()
+	}
 	if r.since(level10) {
 		rec.useOperations()
 	}

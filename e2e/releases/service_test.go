@@ -117,6 +117,8 @@ func (s *service) runStep(w http.ResponseWriter, r *http.Request, step string) {
 		fmt.Fprint(w, path.Base(step), " after")
 	case then == "":
 		fmt.Fprint(w, path.Base(step), " before")
+	case then == "large":
+		fmt.Fprint(w, strings.Repeat("x", 2<<20))
 	case then == "hang":
 		<-r.Context().Done()
 	default:

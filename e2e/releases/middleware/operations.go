@@ -24,9 +24,10 @@ type cart struct {
 // addCheckout adds POST /checkout, which calls a named operation. The process takes resumes only after POST /resume, so
 // that a test can first look at the unfinished calls.
 func addCheckout(mux *http.ServeMux, cluster *client.Client, service string) {
+	const short = 5 * time.Second // for the attempts that the recorder interrupts
 	register := func(ctx context.Context, lease time.Duration) *client.Operation[cart, []string] {
 		operation, err := client.RegisterOperation(ctx, cluster, "shop/checkout",
-			func(ctx context.Context, c cart) ([]string, error) { return checkout(ctx, service, c) },
+			func(ctx context.Context, c cart) ([]string, error) { return checkout(ctx, service, c, lease == short) },
 			client.OperationOptions[cart, []string]{Timeout: time.Hour, Lease: lease, Wait: time.Millisecond, Pays: client.OperationPays[cart]{
 				Order:  func(c cart) []string { return []string{c.Order} },
 				Lookup: func(context.Context, []string) (onced.OrderStatus, error) { return onced.OrderUnpaid, nil },
@@ -36,7 +37,6 @@ func addCheckout(mux *http.ServeMux, cluster *client.Client, service string) {
 		}
 		return operation
 	}
-	const short = 5 * time.Second // for the attempts that the recorder interrupts
 	ctx, stopResumes := context.WithCancel(context.Background())
 	operation := register(ctx, short)
 	stopResumes()
@@ -57,8 +57,8 @@ func addCheckout(mux *http.ServeMux, cluster *client.Client, service string) {
 	})
 }
 
-// checkout returns the results of its steps. Two orders have an attempt that ends after the first step.
-func checkout(ctx context.Context, service string, c cart) (results []string, _ error) {
+// checkout returns the results of its steps. Two orders have attempts that end after the first step.
+func checkout(ctx context.Context, service string, c cart, recording bool) (results []string, _ error) {
 	step := func(name string, options client.StepOptions[string]) error {
 		result, err := client.Step(ctx, name, func(ctx context.Context, _ client.Attempt) (string, error) {
 			return callService(ctx, service, http.MethodPost, "/step/"+client.AccountOf(ctx)+"/"+c.Order+"/"+name, c.Then[name])
@@ -74,7 +74,7 @@ func checkout(ctx context.Context, service string, c cart) (results []string, _ 
 	switch record, _ := client.ReservationOf(ctx); {
 	case c.Order == "replaced" && record.Attempt == 1:
 		return nil, errors.New("the provider is down")
-	case c.Order == "skipping" && record.Attempt == 2:
+	case c.Order == "skipping" && record.Attempt > 1 && recording:
 		return results, nil
 	}
 	last := "receipt"
