@@ -90,9 +90,7 @@ check_bugs() { go_test -run "$planted_bugs" -timeout 30m ./lab/explore ./lab/cha
 # Hours of leases pass in virtual time, random calls meet random faults, and leaders lose power.
 check_virtual() { ONCED_SEEDS=${SEEDS:-40} go_test -timeout 30m -run "$virtual" ./cluster; }
 
-# Checks that start onced use -count=1, because Go's test cache does not know the binary. Their tests wait for about half
-# of the time, so more of them run at once than the machine has cores.
-check_e2e() {
+want_e2e() {
 	want_frameworks
 	want curl curl
 	want prometheus prometheus
@@ -100,7 +98,28 @@ check_e2e() {
 	want strace strace
 	want_laravel
 	want_postgres
+}
+
+# Checks that start onced use -count=1, because Go's test cache does not know the binary. Their tests wait for about half
+# of the time, so more of them run at once than the machine has cores.
+check_e2e() {
+	want_e2e
 	go_test -count=1 -parallel 4 -skip "$slow" -timeout 30m ./e2e
+}
+
+check_extended() {
+	want_e2e
+	other_long_tests -timeout 60m
+}
+
+# Nodes, gateways, and commands report to files, because a test may neither read their output nor see them exit.
+check_racenodes() {
+	local code=0
+	can_compile_c || skip_check "$(absent gcc gcc)"
+	want_e2e
+	ONCED_E2E_BINARY='' ONCED_E2E_RACE=1 GORACE="$GORACE log_path='$scratch/race'" go_test -count=1 -timeout 90m ./e2e || code=1
+	! cat "$scratch"/race.* 2>/dev/null || code=1
+	return $code
 }
 
 check_commands() {
@@ -149,14 +168,14 @@ check_newest() {
 
 check_orders() {
 	want_frameworks
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOrders$' ./e2e/frameworks
+	long_test orders -v -timeout 45m
 }
 
 # 3,000 orders are paid with pays, while the services and the leader are killed and backups are restored.
 check_payments() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestPayments$' ./e2e/frameworks && summarize_counts
+	long_test payments -v -timeout 45m && summarize_counts
 }
 
 # Open-source shops take payments with and without onced. The tests install them.
@@ -174,29 +193,29 @@ check_checkout() {
 	want_pip_packages
 	want_postgres
 	(enter_module examples/checkout/go && go vet .) || return
-	ONCED_LONG=1 go_test -count=1 -v -timeout 75m -run '^TestCheckout' ./e2e && summarize_counts
+	long_test checkout -v -timeout 75m && summarize_counts
 }
 
 # 3,000 orders are each paid with three keys, with and without once_per, while the service and the leader are killed.
-check_guards() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOneChargePerOrder$' ./e2e; }
+check_guards() { long_test guards -v -timeout 45m; }
 
 # Each secret, authority, key, and token is replaced three times under load, while the leader is killed.
-check_rotation() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestRotationUnderLoad$' ./e2e; }
+check_rotation() { long_test rotation -v -timeout 45m; }
 
 # Backups and large responses go to a real SeaweedFS. The test with a backup of 2 GiB needs 10 GiB of disk space.
 check_s3() {
 	has weed || skip_check "$(absent weed 'seaweedfs from conda-forge')"
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestS3' ./e2e
+	long_test s3 -v -timeout 45m
 }
 
 check_releases() { go_test -count=1 -timeout 10m ./e2e/releases; }
 
-check_differential() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m ./e2e/differential; }
+check_differential() { go_test -count=1 -v -timeout 45m ./e2e/differential; }
 
 check_upgrade() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestErasedResponses|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases && summarize_counts
+	long_test upgrade -v -timeout 60m && summarize_counts
 }
 
 check_packages() {
@@ -205,9 +224,9 @@ check_packages() {
 	go_test -count=1 -timeout 20m ./e2e/packaging
 }
 
-check_bundlers() { ONCED_LONG=1 go_test -count=1 -timeout 20m -run '^TestBundlers$' ./e2e/packaging; }
+check_bundlers() { long_test bundlers -timeout 20m; }
 
-check_goinstall() { ONCED_LONG=1 go_test -count=1 -timeout 30m -run '^(TestGoInstallFromGit|TestBuildFromClone)$' ./e2e/packaging; }
+check_goinstall() { long_test goinstall -timeout 30m; }
 
 # The clients for Node.js and Python run the test vectors and talk to a real node. All runs happen at the same time,
 # because they wait most of the time.
@@ -236,20 +255,20 @@ check_java() {
 
 check_conform() {
 	need_java
-	maven -DskipTests package && ONCED_LONG=1 go_test -count=1 -parallel 4 -timeout 30m ./lab/conform
+	maven -DskipTests package && long_test conform -parallel 4 -timeout 30m
 }
 
 check_payouts() {
 	need_java
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 30m -run '^TestPayouts$' ./e2e/frameworks && summarize_counts
+	long_test payouts -v -timeout 30m && summarize_counts
 }
 
 check_generated() {
 	need_java
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 30m ./e2e/generated
+	long_test generated -v -timeout 30m
 }
 
 # Repeats the tests of the client and the scenarios of the frameworks with the oldest and the newest Node.js.
@@ -263,6 +282,7 @@ check_versions() {
 }
 
 check_surface() {
+	want mvn maven
 	want_npm_packages
 	enter_module e2e/surface
 	go vet ./... && go_test -count=1 -timeout 15m ./...
@@ -295,7 +315,7 @@ check_resending() {
 	want javac default-jdk-headless
 	want mvn maven
 	want redis-server redis-server
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestRedis(Advice|Resending|Failover)$' ./e2e
+	long_test resending -v -timeout 45m
 }
 
 # browser_test OPTION... runs the tests of the console. Chromium writes to the home directory, so they get their own.
@@ -315,8 +335,8 @@ check_site() {
 		ONCED_SITE=$scratch/manual browser_test -timeout 10m -run '^TestSite$'
 }
 
-# Finds the operations of one order among a million keys.
-check_labels() { ONCED_LONG=1 browser_test -v -timeout 45m -run '^TestFindOrder$'; }
+# Repeats the tests of the console, and finds the operations of one order among a million keys.
+check_labels() { ONCED_LONG=1 browser_test -v -timeout 45m; }
 
 check_bench() {
 	local -r selected=(. ./frontend/... ./report ./system ./clients)
@@ -417,11 +437,11 @@ check_fuzz() {
 }
 
 # A node joins through a slow link, while more than 1 GiB of log is written. This needs 10 GiB of disk space.
-check_catchup() { ONCED_LONG=1 go_test -count=1 -v -timeout 30m -run '^TestJoinThroughSlowLink$' ./e2e; }
+check_catchup() { long_test catchup -v -timeout 30m; }
 
 # Imports a million keys from Redis and 100,000 rows from PostgreSQL, and sends a retry for each of them.
 check_import() {
 	want redis-server redis-server
 	want_postgres
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestImport' ./e2e
+	long_test import -v -timeout 45m
 }

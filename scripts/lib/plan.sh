@@ -9,13 +9,13 @@
 readonly check_table='format ci untimed
 staticcheck ci untimed
 bugs all untimed
-differential long untimed
 vulnerabilities long untimed
 exhaustive ci untimed
 search ci untimed
 lint ci untimed npm-lint pip-lint npm pip npm-site npm-vendure
 virtual ci untimed
 vet ci untimed
+differential ci untimed
 manifests all untimed
 systemd ci untimed
 short long timed
@@ -61,6 +61,8 @@ rotation long timed binary
 labels long timed binary
 resending long timed npm pip
 upgrade long timed binary npm pip
+extended long timed binary npm pip
+racenodes long timed binary npm pip
 kubernetes long timed
 fuzz long timed binary
 planted long timed

@@ -1,0 +1,82 @@
+//go:build unix
+
+package scripts
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+// inRepository runs a script in a new Git repository that contains the scripts.
+func inRepository(t *testing.T, script string) (output string, ok bool) {
+	t.Helper()
+	cmd := exec.Command("bash", "-ec", "unset GIT_DIR GIT_WORK_TREE GIT_INDEX_FILE; git init --quiet\n"+script)
+	cmd.Dir = checkout(t)
+	out, err := cmd.CombinedOutput()
+	return string(out), err == nil
+}
+
+// withChecks defines the real checks, without their need for programs and packages.
+const withChecks = `root=$PWD scratch=$PWD
+	for file in tools long checks; do source scripts/lib/$file.sh; done
+	want_e2e() { :; }
+	can_compile_c() { :; }
+`
+
+func TestLongFormsNeedNoList(t *testing.T) {
+	output, ok := inRepository(t, withChecks+`
+		rm scripts/*_test.go
+		mkdir -p e2e/frameworks e2e/generated new short
+		echo ONCED_LONG | tee {e2e/frameworks,e2e/generated,new}/a_test.go >new/b_test.go
+		touch short/a_test.go
+		go_test() { echo "${PWD#"$root"} $ONCED_LONG $*"; [[ $PWD != */frameworks ]]; }
+		long_test orders
+		other_long_tests`)
+	const want = ` 1 -count=1 -run ^TestOrders$ ./e2e/frameworks
+/e2e/frameworks 1 -count=1 -skip ^TestOrders$|^TestPayments$|^TestPayouts$ .
+/new 1 -count=1 -skip  .
+`
+	if ok || output != want {
+		t.Errorf("success is %t after a failed package, and the calls are:\n%swant:\n%s", ok, output, want)
+	}
+}
+
+// TestRaceOfAnyProcessFails covers gateways and commands, whose logs the tests do not search.
+func TestRaceOfAnyProcessFails(t *testing.T) {
+	for tests, passes := range map[string]bool{
+		`[[ -n $ONCED_E2E_RACE ]]`: true,
+		`false`:                    false,
+		`eval "$GORACE"; echo 'DATA RACE' >"$log_path.7"`: false,
+	} {
+		output, ok := inRepository(t, withChecks+"go_test() { "+tests+"; }; check_racenodes")
+		if ok != passes || strings.Contains(output, "DATA RACE") != strings.Contains(tests, "DATA RACE") {
+			t.Errorf("%s: success is %t, and the output is:\n%s", tests, ok, output)
+		}
+	}
+}
+
+func TestReleasedVersionKeepsItsCommit(t *testing.T) {
+	const prepare = `commit() { git -c user.name=test -c user.email=test@example.com commit -q --no-gpg-sign --allow-empty -m test; }
+		commit
+		mkdir docs
+		printf '| %s | 11 | \x60%.7s\x60 | |\n' 1.1.0 "$(git rev-parse HEAD)" 1.0.0 0000000 >docs/upgrade.md
+		go() { exit 0; } # ends the script where it would begin to build
+		export -f go
+	`
+	for _, c := range []struct {
+		script, shown string
+		builds        bool
+	}{
+		{"scripts/release 1.1.0", "Compiling", true},
+		{"commit; scripts/release 1.1.0", "git checkout", false},
+		{"commit; scripts/release --clients-only v1.1.0", "git checkout", false},
+		{"commit; scripts/release 1.2.0-alpha.1", "Compiling", true},
+		{"scripts/release 1.0.0", "lacks", true},
+		{"scripts/release", "Compiling", true},
+	} {
+		if output, ok := inRepository(t, prepare+c.script); ok != c.builds || !strings.Contains(output, c.shown) {
+			t.Errorf("%s: want %q; success is %t, and the output is:\n%s", c.script, c.shown, ok, output)
+		}
+	}
+}
