@@ -90,8 +90,8 @@ func (g *generator) request(id onced.ID) onced.ReserveRequest {
 	if r.Operation == nil && g.chance("gateway", 30) {
 		r.RouteDigest = g.digest()
 	}
-	if id.Scope == onced.InternalScope { // Release 1.0.0 panics when an answer frees such a record.
-		r.Lookup, r.Pays = nil, nil
+	if g.chance("middleware", 15) {
+		r.Fingerprint = "f1:" + r.Fingerprint
 	}
 	g.requests[id] = r
 	return r

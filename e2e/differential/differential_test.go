@@ -24,19 +24,22 @@ import (
 )
 
 const (
-	release      = "bdcaf73" // 1.0.0
-	releaseLevel = 10
+	release      = "5ac0696" // 1.1.0
+	releaseLevel = 11
 	releaseField = 23 // the highest field number of its command.Command
 
-	logs           = 400
+	fewLogs        = 8
+	manyLogs       = 400 // with ONCED_LONG=1
 	commandsPerLog = 2500
 )
 
 var kinds = new(command.Command).ProtoReflect().Descriptor().Oneofs().ByName("kind")
 
 func TestDifferential(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "the check differential sets ONCED_LONG=1")
+	testenv.Processes(t)
+	logs := fewLogs
+	if os.Getenv("ONCED_LONG") != "" {
+		logs = manyLogs
 	}
 	debug.SetGCPercent(400)
 	seen, empty := map[string]int{}, t.TempDir()
@@ -63,7 +66,11 @@ func TestDifferential(t *testing.T) {
 			t.Logf("%d logs with %d commands are equal", done, commands)
 		}
 	}
-	if done >= logs {
+	t.Logf("commands, outcomes, and events: %v", seen)
+	if done >= fewLogs {
+		checkEvents(t, seen)
+	}
+	if done >= manyLogs {
 		checkVariety(t, seen)
 	}
 }
@@ -73,7 +80,8 @@ func startRelease(t *testing.T) *bufio.Scanner {
 	t.Logf("building %s", release)
 	dir := filepath.Join(testenv.Source(t, release), "e2e", "differential")
 	must(t, os.CopyFS(dir, os.DirFS(".")))
-	build := exec.Command("go", "test", "-c", "-trimpath", "-vet=off", "-o", "release.test")
+	// With -trimpath, Go would compile all dependencies again.
+	build := exec.Command("go", "test", "-c", "-vet=off", "-o", "release.test")
 	build.Dir, build.Stderr = dir, os.Stderr
 	must(t, build.Run())
 	run := exec.CommandContext(t.Context(), filepath.Join(dir, "release.test"))
@@ -87,9 +95,17 @@ func startRelease(t *testing.T) *bufio.Scanner {
 	return lines
 }
 
+// checkEvents verifies that the logs have reached what is new at the release's feature level.
+func checkEvents(t *testing.T, seen map[string]int) {
+	for _, event := range []string{passedOn, passedTooLong, suppliedResult, failedPayment} {
+		if seen[event] == 0 {
+			t.Errorf("no log has %s", event)
+		}
+	}
+}
+
 // checkVariety verifies that the logs had each kind of command and each outcome of the release.
 func checkVariety(t *testing.T, seen map[string]int) {
-	t.Logf("commands and outcomes: %v", seen)
 	for i := range kinds.Fields().Len() {
 		if kind := kinds.Fields().Get(i); kind.Number() <= releaseField && seen[string(kind.Name())] == 0 {
 			t.Errorf("no log has the command %s", kind.Name())

@@ -21,7 +21,7 @@ type generator struct {
 	rises bool // the level rises during the log
 	now   int64
 	sent  []*command.Command
-	seen  map[string]int // counts the kinds of commands and the outcomes
+	seen  map[string]int // counts the kinds of commands, the outcomes, and some events
 
 	bias     map[string]int                    // the episode's factor for each choice
 	family   int                               // is part of the episode's keys and orders
@@ -34,7 +34,7 @@ type generator struct {
 func runLog(n *node, seed int, seen map[string]int) int {
 	g := &generator{
 		node: n, Rand: rand.New(rand.NewPCG(uint64(seed), 0)), seen: seen, now: 1_800_000_000_000,
-		level: uint32(min(1+seed%(2*releaseLevel), releaseLevel)), bias: map[string]int{}, requests: map[onced.ID]onced.ReserveRequest{},
+		level: firstLevel(seed), bias: map[string]int{}, requests: map[onced.ID]onced.ReserveRequest{},
 	}
 	g.rises = g.IntN(2) == 0
 	finished := false
@@ -48,12 +48,21 @@ func runLog(n *node, seed int, seen map[string]int) int {
 		g.episode()
 	}
 	g.invalidEntries()
-	if seed%200 == releaseLevel {
+	if seed%200 == 11 {
 		g.tooManyRoutes()
 	}
 	g.close()
 	finished = true
 	return len(g.sent)
+}
+
+// firstLevel returns the feature level at which a log begins. Odd seeds have the release's level. Even ones count down from
+// there, so that a few logs cover the latest levels.
+func firstLevel(seed int) uint32 {
+	if seed%2 == 1 {
+		return releaseLevel
+	}
+	return uint32(releaseLevel - seed/2%releaseLevel)
 }
 
 // themes are biases that rarely come together by chance.
@@ -109,6 +118,7 @@ func (g *generator) act(count int) {
 		{"export", 1, 15, g.export}, {"import", fsm.ImportLevel, 15, g.importItems}, {"values", 2, 6, g.values},
 		{"routes", fsm.RouteLevel, 10, g.changeRoutes}, {"gap", fsm.RouteLevel, 4, g.changeGap},
 		{"maintain", 1, 2, g.maintain}, {"resend", 1, 6, g.resend}, {"view", 1, 25, g.view}, {"idle", fsm.OrderLevel, 2, g.retryIdle},
+		{"pass on", fsm.NamedLevel, 10, g.passOn}, {"supply", fsm.LookupLevel, 8, g.supplyResult}, {"fail", fsm.OrderLevel, 8, g.failPayment},
 	}
 	for count > 0 {
 		if a := pick(g, actions...); g.from(a.level, a.name, a.percent) {

@@ -120,7 +120,6 @@ func (n *node) noteResult(c *command.Command, r fsm.Result) {
 	r, err := fsm.DecodeResult(encoded)
 	n.note("EncodeResult", encoded, err)
 	switch id := (onced.ID{Key: "k"}); {
-	case hasNewAdvice(r):
 	case c.GetReserve() != nil || c.GetAsk() != nil:
 		n.note("ReserveResult", all(fsm.ReserveResult(id, r)))
 	case c.GetImport() != nil:
@@ -130,14 +129,6 @@ func (n *node) noteResult(c *command.Command, r fsm.Result) {
 	default:
 		n.note("RecordResult", all(fsm.RecordResult(id, r)))
 	}
-}
-
-// hasNewAdvice reports whether a result is a refusal that only an operator can end. Release 1.0.0 advises same_key for a minute.
-func hasNewAdvice(r fsm.Result) bool {
-	record := fsm.RecordOf(onced.ID{}, r.Row, r.Now)
-	return slices.Contains([]fsm.Outcome{fsm.OutcomeUnknown, fsm.OutcomeStepUnknown, fsm.OutcomeGuardUnknown}, r.Outcome) &&
-		record.ReportedUnknownAt != 0 && record.Lookup == nil && record.OnLapse == onced.Hold &&
-		(record.ErasedAt != 0 || record.Service == "" && !record.Subject.HasOrder())
 }
 
 // tryFailures applies an entry without a commit: once when no tokens are left, and once for each read, which then fails.
