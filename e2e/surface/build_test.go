@@ -83,7 +83,7 @@ func output(env []string, program string, args ...string) (string, error) {
 	cmd.Env, cmd.Stderr = environment(env), &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s: %w\n%s", cmd, err, &stderr)
+		return "", fmt.Errorf("%s: %w\n%s%.4000s", cmd, err, &stderr, out)
 	}
 	return string(out), nil
 }

@@ -13,6 +13,7 @@
 //	go         the packages that other modules can import
 //	node       the entry points, exports, and types of the client for Node.js
 //	python     the classes, functions, and arguments of the client for Python
+//	java       the public types and members of the client for Java
 //
 // The test makes the same lists for the working tree, and names each line of a release that is missing. Additions
 // pass. An item also counts if it works without being advertised, such as a hidden flag or an alias. For the Go
@@ -23,6 +24,6 @@
 //
 //	ONCED_NODE_MODULES=$PWD/.packages/node/node_modules go test -C e2e/surface -run TestRecord -record v1.2.0
 //
-// It needs Node.js, Python, and the packages that scripts/test installs. Never remove a line to make the test
-// pass. If a release returned a wrong result, add the item to the variable corrected, with the reason.
+// It needs Node.js, Python, Maven, a JDK, and the packages that scripts/test installs. Never remove a line to make
+// the test pass. If a release returned a wrong result, add the item to the variable corrected, with the reason.
 package surface

@@ -28,6 +28,7 @@ var parts = map[string]func(*testing.T, *build) []string{
 	"go":        listPackages,
 	"node":      listNode,
 	"python":    listPython,
+	"java":      listJava,
 }
 
 // corrected contains the only items that may be lost: results that were wrong.
@@ -134,9 +135,9 @@ func TestRecord(t *testing.T) {
 func TestLossIsNamed(t *testing.T) {
 	releases := readReleases(t, "testdata")
 	for part := range parts {
-		items := releases["fafb2f4"][part]
+		items := releases["5ac0696"][part]
 		if len(items) == 0 {
-			t.Fatalf("fafb2f4 has no list of %s", part)
+			t.Fatalf("5ac0696 has no list of %s", part)
 		}
 		one := map[string]release{"v1": {part: items}}
 		if got := losses(one, part, append([]string{"an addition"}, items...)); got != nil {
