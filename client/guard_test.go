@@ -404,6 +404,11 @@ func succeed() error { return nil }
 // TestInnerRefusal sends a request while another key is paying, and repeats it after that key was released.
 func TestInnerRefusal(t *testing.T) {
 	conflict := func(w http.ResponseWriter, _ *http.Request, _ error) bool { w.WriteHeader(409); return true }
+	released := func(w http.ResponseWriter, _ *http.Request, err error) bool {
+		w.Header().Set("Onced-Outcome", "not-executed")
+		client.WriteError(w, err)
+		return true
+	}
 	marked := func(w http.ResponseWriter, r *http.Request, err error) bool {
 		w.Header().Set("Onced-Outcome", "executed")
 		return conflict(w, r, err)
@@ -414,7 +419,7 @@ func TestInnerRefusal(t *testing.T) {
 		again   int
 	}{
 		"WriteRefusal":                {client.WriteRefusal, func(*client.Options) {}, 200},
-		"a status with a guard":       {conflict, oncePerOrder, 200},
+		"WriteError with a header":    {released, oncePerOrder, 200},
 		"a status with steps":         {conflict, withSteps, 200},
 		"a status after an effect":    {marked, oncePerOrder, 409},
 		"a status without a promise ": {conflict, func(*client.Options) {}, 409},

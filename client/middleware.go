@@ -123,6 +123,7 @@ type operation struct {
 	cancel      context.CancelCauseFunc // ends the handler's context
 	returned    atomic.Bool             // the handler has returned, and only its response remains to be stored
 	innerWaits  atomic.Bool             // a guard has advised the handler's last call of Once to wait
+	innerFailed atomic.Bool             // an inner call has returned an innerError
 	innerStatus atomic.Int64            // of the last error of an inner call, other than the refusal of a guard, or 0
 	warned      bool                    // Options.Lost was called; only used by the goroutine that renews the lease
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"net/http"
 	"reflect"
 	"runtime"
 	"slices"
@@ -75,10 +76,22 @@ func markInner(ctx context.Context, err error) error {
 		if s != nil && !errors.Is(err, ErrNotExecuted) { // The records of the steps say what has happened.
 			return err
 		}
-	} else if o, ok := ctx.Value(operationKey{}).(*operation); ok {
-		o.innerStatus.Store(int64(onced.CodeOf(err).Info().Status))
+	}
+	if o, ok := ctx.Value(operationKey{}).(*operation); ok {
+		o.noteInner(onced.AsProblem(err))
 	}
 	return &innerError{err}
+}
+
+// noteInner tells a request about the error of a call in its handler.
+func (o *operation) noteInner(p *onced.Problem) {
+	o.innerFailed.Store(true)
+	if !p.Code.IsGuard() {
+		o.innerStatus.Store(int64(p.Code.Info().Status))
+	}
+	if p.Code == onced.CodeConflict && p.Record != nil && p.Record.ID == o.id {
+		o.Logger.Warn("client: a handler has called onced with the key of its own request; take the middleware off this route")
+	}
 }
 
 // isOwn is like errors.Is, but it ignores the errors of inner calls.
@@ -112,9 +125,21 @@ func (t *task) ownError(err error) error {
 
 // passesOnInner reports whether a handler's response can stand for the error of an inner call.
 func (o *operation) passesOnInner(status int, outcome Outcome) bool {
-	inner := int(o.innerStatus.Load())
-	if inner == 0 {
+	if !o.innerFailed.Load() {
 		return false
 	}
-	return status == inner || outcome == NotExecuted
+	hasOncePer := o.payment.isSet() || o.subject != nil && o.subject.OncePer != onced.Guard{}
+	opensGuard := hasOncePer && !o.Steps && declinesByStatus(status) && status != http.StatusPaymentRequired
+	return status == int(o.innerStatus.Load()) || outcome == NotExecuted || opensGuard
+}
+
+// mayHaveEffect reports whether w belongs to a protected handler without steps.
+func mayHaveEffect(w http.ResponseWriter) bool {
+	switch w := w.(type) {
+	case *holder:
+		return !w.o.Steps
+	case interface{ Unwrap() http.ResponseWriter }:
+		return mayHaveEffect(w.Unwrap())
+	}
+	return false
 }

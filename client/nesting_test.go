@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -147,11 +148,12 @@ func TestHandlerDoesNotPassOnInnerError(t *testing.T) {
 		inner   work
 		respond func(http.ResponseWriter, error)
 	}{
-		"conflict":      {conflicts, status},
-		"no account":    {doesNothing.named(t, clienttest.NewMemoryClient(), ""), status},
-		"other context": {conflicts.withoutContext, client.WriteError},
-		"guard":         {paid, client.WriteError},
-		"not executed":  {doesNothing.once, func(w http.ResponseWriter, _ error) { w.WriteHeader(429) }},
+		"conflict":       {conflicts, status},
+		"no account":     {doesNothing.named(t, clienttest.NewMemoryClient(), ""), status},
+		"other context":  {conflicts.withoutContext, client.WriteError},
+		"unlinked guard": {work(work(paid).withoutContext).inGoroutine, client.WriteError},
+		"guard":          {paid, client.WriteError},
+		"not executed":   {doesNothing.once, func(w http.ResponseWriter, _ error) { w.WriteHeader(429) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			handler := &charge{then: func(w http.ResponseWriter, r *http.Request) { c.respond(w, c.inner(r.Context())) }}
@@ -160,5 +162,34 @@ func TestHandlerDoesNotPassOnInnerError(t *testing.T) {
 			expect(t, h, 409, "outcome_unknown")
 			expectRuns(t, handler, 1)
 		})
+	}
+}
+
+func TestInnerRefusalIsNoDecline(t *testing.T) {
+	inner := clienttest.NewMemoryClient()
+	check := func() error {
+		for status, want := range map[int]int{400: 504, 409: 504, 429: 504, 402: 402, 201: 201} {
+			handler := &charge{then: func(w http.ResponseWriter, r *http.Request) {
+				_, _ = payOnce(r.Context(), inner, "second", succeed)
+				w.WriteHeader(status)
+			}}
+			send(t, muxOf(protect(clienttest.NewMemoryClient(), handler, oncePerOrder), payPattern), payOrder7, "k", want)
+		}
+		return nil
+	}
+	_, _ = payOnce(t.Context(), inner, "first", check) // The guard advises to wait.
+	_ = check()
+}
+
+func TestInnerCallWithOwnKey(t *testing.T) {
+	var log strings.Builder
+	memory := clienttest.NewMemoryClient()
+	handler := &charge{then: func(w http.ResponseWriter, r *http.Request) {
+		client.WriteError(w, doesNothing.onceIn(r.Context(), memory, "k", intOptions{Account: "acme"}))
+	}}
+	h := protect(memory, handler, func(o *client.Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	send(t, h, payOrder7, "k", 504)
+	if !strings.Contains(log.String(), "its own request") {
+		t.Errorf("got the log %q", &log)
 	}
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -25,14 +26,16 @@ func WriteRefusal(w http.ResponseWriter, r *http.Request, err error) bool {
 // WriteError responds with an error of [Operation.Call]. An *onced.Problem is sent as JSON, with the headers that Middleware
 // would send, and without its record or cause. Any other error can contain private data, so it becomes a plain 500.
 // Behind Middleware, the outcome of the request becomes unknown, because its handler may have had an effect before the call.
+// To report another outcome, set the header Onced-Outcome first.
 func WriteError(w http.ResponseWriter, err error) {
 	if _, ok := errors.AsType[*onced.Problem](err); !ok {
 		http.Error(w, http.StatusText(http.StatusInternalServerError), http.StatusInternalServerError)
 		return
 	}
+	reported := w.Header().Get(protect.OutcomeHeader)
 	p := publicProblem(w.Header(), err)
-	if isInner(err) {
-		w.Header().Set(protect.OutcomeHeader, "unknown")
+	if isInner(err) || mayHaveEffect(w) {
+		w.Header().Set(protect.OutcomeHeader, cmp.Or(reported, "unknown"))
 	}
 	wire.WriteProblem(w, p, 0)
 }
@@ -64,12 +67,12 @@ func noteRefusal(ctx context.Context, err error) {
 }
 
 // releasesDecline reports whether a decline by its status only passes on the advice to wait, so that it must not be stored.
-// That requires a promise that the handler has had no effect before it, which Steps and OncePer make. With Pays, the retry asks first.
+// That requires a promise that the handler has had no effect before it, which Steps makes.
 func (o *operation) releasesDecline() bool {
 	switch {
 	case !o.innerWaits.Load():
 		return false
-	case o.Steps || o.payment.isSet() || o.subject != nil && o.subject.OncePer != onced.Guard{}:
+	case o.Steps:
 		return true
 	}
 	o.Logger.Warn("client: a response is stored as final, although a guard in its handler has advised to wait; respond with WriteRefusal")

@@ -1289,6 +1289,8 @@ class Frame {
   errors = new WeakMap()
   /** @type {Set<number>} of the former */
   statuses = new Set()
+  /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
+  lastError
   /** It is a protected handler without steps, and has not responded yet. */
   mayHaveEffect = false
 
@@ -1326,10 +1328,11 @@ async function noteError(call, owner) {
   try {
     return await call()
   } catch (/** @type {any} */ error) {
+    const outer = frames.getStore()
+    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
     if (!speaksForCall(error)) throw error
     const isShared = Number(errorTimes.created.get(error)) < began
     if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
-    const outer = frames.getStore()
     outer?.errors.set(error, true)
     if (owner) owner.errors.set(error, false)
     else outer?.statuses.add(error.status)
@@ -2746,7 +2749,11 @@ function errorResponse(error) {
   }
   const { body, ...init } = problem(error)
   const handler = throwers.get(error) ?? frames.getStore()
-  if (handler?.mayHaveEffect) init.headers['onced-outcome'] = 'unknown'
+  if (handler?.mayHaveEffect) { // Only the handler can say that nothing has happened.
+    delete init.headers['onced-outcome']
+    handler.statuses.add(init.status)
+    handler.lastError = error
+  }
   return new Response(body, init)
 }
 
@@ -5571,6 +5578,8 @@ class Watch {
     if (this.#threwInner && String(report) !== 'executed') return 'unknown'
     if (report === undefined && this.frame?.statuses.has(status)) return 'unknown'
     const outcome = outcomeOf(status, report)
+    const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
+    if (report === undefined && frees && this.frame?.lastError) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
@@ -7494,6 +7503,9 @@ async function run(call, operation, settings) {
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     frame.mayHaveEffect = false
+    if (frame.lastError?.record?.key === operation.id.key && frame.lastError.code === 'idempotency_conflict') {
+      log.warn('onced: a handler has called onced with the key of its own request; take the middleware off this route')
+    }
     clearTimeout(timer)
     shutdown.begin(held)
     finish(call, held, operation, settings)
@@ -7542,4 +7554,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.584b28933abb43b4')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.bcdc71e3975851cd')] ??= module.exports

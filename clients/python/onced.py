@@ -863,6 +863,7 @@ class _Frame:
         self.began = next(_ticks)
         self.inner = weakref.WeakValueDictionary[int, BaseException]()  # the errors of its inner calls, by their id
         self.statuses: set[int] = set()  # of these errors
+        self.last_error: BaseException | None = None  # of a handler's inner call, which can be the refusal of a guard
         self.own: list[BaseException] = []  # the errors of its steps
 
     def __enter__(self) -> None:
@@ -891,7 +892,14 @@ class _NotingError:
         self.began = next(_ticks)
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        if not isinstance(error, (NotExecuted, OncedError)) or _is_guard_refusal(error):
+        if not isinstance(error, (NotExecuted, OncedError)):
+            return
+        if handler := _current.get():
+            handler.watch.last_error = error
+            is_conflict = isinstance(error, OncedError) and error.code == "idempotency_conflict"
+            if is_conflict and vars(error)["record"].get("key", "") == getattr(handler, "key", None):
+                handler.client.log.warning("a handler has called onced with the key of its own request; take the middleware off this route")
+        if _is_guard_refusal(error):
             return
         fields = vars(error)
         process, left = fields.get("_onced_left", (os.getpid(), 0))
@@ -902,7 +910,6 @@ class _NotingError:
         fields["_onced_left"] = os.getpid(), left
         if self.owner:
             self.owner.own.append(error)
-        handler = _current.get()
         for outer in _frame.get(), handler and handler.watch:
             if outer and outer is not self.owner:
                 outer.inner[id(error)] = error
@@ -1040,6 +1047,7 @@ class _Watch(_Frame):
         elif isinstance(error, NotExecuted):
             return
         causes = _causes(error)
+        self.last_error = next(filter(_is_guard_refusal, causes), self.last_error)  # Its call can have lost the context.
         frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
         started = self.started is not False or any(frame.f_code is self.code for frame in frames)
         foreign = _HTTP_ERRORS.isdisjoint(f"{kind.__module__}.{kind.__name__}" for kind in type(error).__mro__)
@@ -3261,7 +3269,7 @@ def _check_on_unknown(on_unknown: Any) -> None:
 # Refusals of a guard inside another operation.
 #
 # A call of once that a guard refuses has no effect, but the handler around it can have had one before. Its key is released
-# only if it has promised otherwise: with steps, with a 4xx response under once_per, or explicitly.
+# only if it has promised otherwise: with steps, or explicitly.
 
 
 def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str] | None:
@@ -3270,8 +3278,7 @@ def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str]
     refusal = operation.watch.refusal
     if not refusal or status < 400 or status < 500 and refusal.retry != "same_key":
         return None
-    is_decline = status < 500 and status != 408 and not any(foreign for _, _, foreign, _ in operation.watch.errors)
-    if operation.has_steps or is_decline and operation.has_once_per():
+    if operation.has_steps:
         return "not-executed", ""
     if status in (409, 423) or any(name == type(refusal).__name__ for name, *_ in operation.watch.errors):
         return "unknown", (f"the handler responded with status {status} after {refusal.code}; if nothing happens before "
@@ -6022,10 +6029,13 @@ class _Recorder:
             return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
         releases = self.status in (307, 308, 401, 421, 425, 429)
         opens_guard = 400 <= self.status < 500 and not self.operation.has_steps and self.operation.has_once_per()
-        if (releases or opens_guard and self.status != 402) and (framework := self.operation.watch.unwatched()):
+        frees = releases or opens_guard and self.status != 402
+        if frees and (framework := self.operation.watch.unwatched()):
             return "unknown", f"{reason}, and {framework} may have handled an exception that the middleware did not see"
         if after_refusal := _outcome_after_refusal(self.operation, self.status):
             return after_refusal
+        if frees and watch.last_error and not self.operation.has_steps:
+            return "unknown", f"{reason} after the error of an inner call"
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:
             return "unknown", f"{reason} after the exception {raised}"
@@ -6409,7 +6419,9 @@ def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
     headers, body = _problem_response(error)
     handler = _current.get()
     if isinstance(handler, Operation) and not handler.has_steps:  # It can have had an effect before the inner call.
-        headers.append(("onced-outcome", "unknown"))
+        headers = [line for line in headers if line[0] != "onced-outcome"]
+        handler.watch.statuses.add(error.status)
+        handler.watch.last_error = error
     return body, error.status, dict(headers)
 
 

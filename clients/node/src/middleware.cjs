@@ -149,6 +149,9 @@ async function run(call, operation, settings) {
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     frame.mayHaveEffect = false
+    if (frame.lastError?.record?.key === operation.id.key && frame.lastError.code === 'idempotency_conflict') {
+      log.warn('onced: a handler has called onced with the key of its own request; take the middleware off this route')
+    }
     clearTimeout(timer)
     shutdown.begin(held)
     finish(call, held, operation, settings)

@@ -22,6 +22,8 @@ class Frame {
   errors = new WeakMap()
   /** @type {Set<number>} of the former */
   statuses = new Set()
+  /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
+  lastError
   /** It is a protected handler without steps, and has not responded yet. */
   mayHaveEffect = false
 
@@ -59,10 +61,11 @@ async function noteError(call, owner) {
   try {
     return await call()
   } catch (/** @type {any} */ error) {
+    const outer = frames.getStore()
+    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
     if (!speaksForCall(error)) throw error
     const isShared = Number(errorTimes.created.get(error)) < began
     if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
-    const outer = frames.getStore()
     outer?.errors.set(error, true)
     if (owner) owner.errors.set(error, false)
     else outer?.statuses.add(error.status)

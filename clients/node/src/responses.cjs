@@ -113,7 +113,11 @@ function errorResponse(error) {
   }
   const { body, ...init } = problem(error)
   const handler = throwers.get(error) ?? frames.getStore()
-  if (handler?.mayHaveEffect) init.headers['onced-outcome'] = 'unknown'
+  if (handler?.mayHaveEffect) { // Only the handler can say that nothing has happened.
+    delete init.headers['onced-outcome']
+    handler.statuses.add(init.status)
+    handler.lastError = error
+  }
   return new Response(body, init)
 }
 

@@ -184,6 +184,8 @@ class Watch {
     if (this.#threwInner && String(report) !== 'executed') return 'unknown'
     if (report === undefined && this.frame?.statuses.has(status)) return 'unknown'
     const outcome = outcomeOf(status, report)
+    const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
+    if (report === undefined && frees && this.frame?.lastError) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)

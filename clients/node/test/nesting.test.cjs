@@ -127,3 +127,34 @@ test('a handler does not pass on an inner refusal', async t => {
     await checkUnknown(client, url, randomUUID())
   }
 })
+
+async function respondOnce(t, handler, options) {
+  const client = newClient()
+  const protect = onced({ client, log, labels: () => ({ order: '7' }), oncePer: { label: 'order', name: 'pay' }, ...options })
+  const { url } = await listen((req, res) => protect(req, res, () => handler(res, client)), t)
+  const { status } = await send(url, charge('k'))
+  return [status, await readState(client, 'k')]
+}
+
+test('a response after an inner error is no decline, except for 402', async t => {
+  for (const inner of [paid, declined, refusals.conflict]) {
+    const respond = status => respondOnce(t, res => inner().catch(() => res.writeHead(status).end()))
+    for (const status of [400, 409, 429]) assert.deepEqual(await respond(status), [504, 'unknown'])
+    for (const status of [201, 402]) assert.deepEqual(await respond(status), [status, 'completed'])
+  }
+})
+
+test('errorResponse leaves the outcome to the handler', async t => {
+  const handler = async res => {
+    const { status, headers } = await paid().catch(errorResponse)
+    res.setHeader('Onced-Outcome', 'not-executed').writeHead(status, Object.fromEntries(headers)).end()
+  }
+  assert.deepEqual(await respondOnce(t, handler), [409, 'key_not_found'])
+})
+
+test('an inner call with the key of the request causes a warning', async t => {
+  const lines = []
+  const handler = (res, client) => client.once('k', assert.fail).catch(() => res.end())
+  await respondOnce(t, handler, { log: { ...log, warn: line => lines.push(line) } })
+  assert.match(lines.join(), /its own request/)
+})

@@ -160,16 +160,17 @@ class Shop:
         inner = {"inner": self.order}
         blocker = cluster.reserve(self.order, labels={"order": self.order}, once_per=onced.Guard("order", name="order"))
         for action, body, want in [
-            ("pay", {"catch": True, "status": 400}, "key_not_found"),  # With once_per, a 4xx promises that nothing happened.
+            ("pay", {"catch": True, "status": 400}, "unknown"),
             ("/orders", {"catch": True, "status": 409, "headers": {"Onced-Outcome": "not-executed"}}, "key_not_found"),
             ("/orders", {"catch": True, "status": 409}, "unknown"),
             ("/orders", {"catch": True}, "completed"),
             ("refund", {}, "unknown"),  # An exception handler does not know what has happened.
         ]:
             with self.subTest(action=action, body=body):
+                self.order = uuid.uuid4().hex  # An unknown outcome blocks the order.
                 self.post(action, {**inner, **body})
                 self.assertEqual(self.state(), want)
-        cluster.complete(self.order, blocker["token"], {"status": 200})
+        cluster.complete(inner["inner"], blocker["token"], {"status": 200})
         self.assertEqual((self.post("/orders", inner).status, self.state()), (409, "completed"))
 
     def state(self):

@@ -195,3 +195,37 @@ class Handlers(unittest.TestCase):
 
             with self.subTest(name, create=create.__name__):
                 self.check(create, view)
+
+    def status_after(self, inner, answer, create=flask_app):
+        def view():
+            try:
+                return inner()
+            except (onced.OncedError, onced.NotExecuted) as error:
+                return answer(error)
+
+        require("flask", "fastapi")
+        self.client = onced.MemoryClient(log=QUIET)
+        app = create(view, (), protect=["POST /"], labels=lambda _: {"order": "7"}, once_per="order", client=self.client, log=QUIET)
+        return app.post("/", headers={"Idempotency-Key": "k"}).status_code
+
+    def test_only_402_is_a_decline(self):
+        for create, inner in itertools.product((flask_app, fastapi_app), (lambda: paying("paid"), declined, conflict)):
+            for status, want in {400: 504, 409: 504, 429: 504, 402: 402, 201: 201}.items():
+                self.assertEqual(self.status_after(inner, mock.Mock(return_value=("", status)), create), want)
+
+    def test_own_header_wins(self):
+        def answer(error):
+            body, status, headers = onced.error_response(error)
+            return body, status, {**headers, "Onced-Outcome": "not-executed"}
+
+        self.assertEqual(self.status_after(lambda: paying("paid"), answer), 409)
+        self.assertEqual(self.client.once("k", lambda: "ran"), "ran")
+
+    def test_own_key(self):
+        with self.assertLogs(QUIET) as logs, mock.patch.object(QUIET, "isEnabledFor"):
+            self.status_after(lambda: self.client.once("k", self.fail), onced.error_response)
+        self.assertIn("its own request", str(logs.output))
+
+    def test_own_error_releases_if_it_reaches_the_middleware(self):
+        self.assertRaises(onced.NotExecuted, self.status_after, declined, decline, fastapi_app)
+        self.assertEqual(self.client.once("k", lambda: "ran"), "ran")

@@ -61,6 +61,7 @@ class _Watch(_Frame):
         elif isinstance(error, NotExecuted):
             return
         causes = _causes(error)
+        self.last_error = next(filter(_is_guard_refusal, causes), self.last_error)  # Its call can have lost the context.
         frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
         started = self.started is not False or any(frame.f_code is self.code for frame in frames)
         foreign = _HTTP_ERRORS.isdisjoint(f"{kind.__module__}.{kind.__name__}" for kind in type(error).__mro__)

@@ -26,6 +26,7 @@ class _Frame:
         self.began = next(_ticks)
         self.inner = weakref.WeakValueDictionary[int, BaseException]()  # the errors of its inner calls, by their id
         self.statuses: set[int] = set()  # of these errors
+        self.last_error: BaseException | None = None  # of a handler's inner call, which can be the refusal of a guard
         self.own: list[BaseException] = []  # the errors of its steps
 
     def __enter__(self) -> None:
@@ -54,7 +55,14 @@ class _NotingError:
         self.began = next(_ticks)
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        if not isinstance(error, (NotExecuted, OncedError)) or _is_guard_refusal(error):
+        if not isinstance(error, (NotExecuted, OncedError)):
+            return
+        if handler := _current.get():
+            handler.watch.last_error = error
+            is_conflict = isinstance(error, OncedError) and error.code == "idempotency_conflict"
+            if is_conflict and vars(error)["record"].get("key", "") == getattr(handler, "key", None):
+                handler.client.log.warning("a handler has called onced with the key of its own request; take the middleware off this route")
+        if _is_guard_refusal(error):
             return
         fields = vars(error)
         process, left = fields.get("_onced_left", (os.getpid(), 0))
@@ -65,7 +73,6 @@ class _NotingError:
         fields["_onced_left"] = os.getpid(), left
         if self.owner:
             self.owner.own.append(error)
-        handler = _current.get()
         for outer in _frame.get(), handler and handler.watch:
             if outer and outer is not self.owner:
                 outer.inner[id(error)] = error

@@ -25,7 +25,9 @@ def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
     headers, body = _problem_response(error)
     handler = _current.get()
     if isinstance(handler, Operation) and not handler.has_steps:  # It can have had an effect before the inner call.
-        headers.append(("onced-outcome", "unknown"))
+        headers = [line for line in headers if line[0] != "onced-outcome"]
+        handler.watch.statuses.add(error.status)
+        handler.watch.last_error = error
     return body, error.status, dict(headers)
 
 

@@ -118,10 +118,13 @@ class _Recorder:
             return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
         releases = self.status in (307, 308, 401, 421, 425, 429)
         opens_guard = 400 <= self.status < 500 and not self.operation.has_steps and self.operation.has_once_per()
-        if (releases or opens_guard and self.status != 402) and (framework := self.operation.watch.unwatched()):
+        frees = releases or opens_guard and self.status != 402
+        if frees and (framework := self.operation.watch.unwatched()):
             return "unknown", f"{reason}, and {framework} may have handled an exception that the middleware did not see"
         if after_refusal := _outcome_after_refusal(self.operation, self.status):
             return after_refusal
+        if frees and watch.last_error and not self.operation.has_steps:
+            return "unknown", f"{reason} after the error of an inner call"
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:
             return "unknown", f"{reason} after the exception {raised}"

@@ -1,7 +1,7 @@
 """Refusals of a guard inside another operation.
 
 A call of once that a guard refuses has no effect, but the handler around it can have had one before. Its key is released
-only if it has promised otherwise: with steps, with a 4xx response under once_per, or explicitly.
+only if it has promised otherwise: with steps, or explicitly.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str]
     refusal = operation.watch.refusal
     if not refusal or status < 400 or status < 500 and refusal.retry != "same_key":
         return None
-    is_decline = status < 500 and status != 408 and not any(foreign for _, _, foreign, _ in operation.watch.errors)
-    if operation.has_steps or is_decline and operation.has_once_per():
+    if operation.has_steps:
         return "not-executed", ""
     if status in (409, 423) or any(name == type(refusal).__name__ for name, *_ in operation.watch.errors):
         return "unknown", (f"the handler responded with status {status} after {refusal.code}; if nothing happens before "
