@@ -90,7 +90,7 @@ func TestAssessRoutes(t *testing.T) {
 	}
 	guard := func(name string) { old.Settings, old.Lookup = append(old.Settings, RouteSetting{name, "order"}), true }
 	after := func(ms, keysLast Instant) { l.Now, l.Gap, old.GuardedUntil = now+ms, Gap{}, now+ms+keysLast }
-	const blind = `healthy\nwarning: the guard of the route "POST /pay" of the service a does not know.*labels.*onced gap end.*`
+	const blind = `healthy\nwarning: the guard of the route "POST /pay" of the service a does not know.*labels.*onced gap end \w+;.*`
 	const end, exposed = `\nto end the gap early.*$`, `\nwarning: in this gap, no lookup protects the route "POST /pay" of the service a, `
 	for i, c := range []struct {
 		change func()

@@ -3,6 +3,7 @@ package onced
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // BlindGuards returns the routes whose guard may lack operations because the cluster has lost keys. That lasts until an
@@ -29,8 +30,13 @@ func (l *RouteList) ExplainBlindGuards() string {
 	if len(routes) == 0 {
 		return ""
 	}
+	var digests []string // Without them, the command would also end the gaps that protect other routes.
+	for _, s := range routes[:min(len(routes), maxRouteTexts)] {
+		digests = append(digests, s.ID)
+	}
 	return fmt.Sprintf("the guard of %s does not know the keys that the cluster has lost, so a new key can pay their orders again, even with a lookup: "+
-		"import those keys with their labels, and then run onced gap end; see docs/changes.md#import-the-missing-keys", listTitles(routes))
+		"import those keys with their labels, and then run onced gap end %s; see docs/changes.md#import-the-missing-keys",
+		listTitles(routes), strings.Join(digests, " "))
 }
 
 // explainOrdersInGap returns a hint if routes with pays lack keys. The cluster does not know whether they have proof.

@@ -115,7 +115,8 @@ func TestSellWithoutMajority(t *testing.T) {
 	for _, g := range gateways {
 		awaitLog(t, g, start)
 	}
-	c.await([]string{"gap", "start", "--dry-run"}, "gets the response", "RUNS AGAIN")
+	c.await([]string{"gap", "start", "--dry-run"}, "POST /pay", "POST /plain", "RUNS AGAIN")
+	c.await([]string{"status"}, "NOT RECORDED", "run onced gap start")
 	c.await([]string{"gap", "end", "--dry-run"}, "nothing to end")
 	c.succeed(strings.Fields(start + " --yes")[1:]...)
 	c.await([]string{"status"}, `for the route "POST /pay" of the service shop, because an operator has reported`)

@@ -101,7 +101,8 @@ func (g *Gateway) activate(cfg *activeConfig) {
 func (g *Gateway) warnDropped(old, next *activeConfig) {
 	for _, was := range old.Policies {
 		if was.Enforces() && !slices.ContainsFunc(next.Policies, func(p *routes.Policy) bool { return p.Enforces() && p.Overlaps(was.Match) }) {
-			g.Logger.Warn("gateway: the route is no longer protected, so retries of its requests run again", "route", was.Match)
+			g.Logger.Warn("gateway: the route is no longer protected, so retries of its requests run again; "+
+				"for the way back, see docs/rollout.md#sell-without-a-majority", "route", was.Match)
 		}
 	}
 }

@@ -176,7 +176,7 @@ func TestDroppedRouteIsLogged(t *testing.T) {
 	if err := g.Reload(s.config("pay", Route{Match: "POST /chrage"})); err != nil {
 		t.Fatal(err)
 	}
-	if s.log.count("no longer protected") != 1 || s.log.count(`run again" route="POST /charge"`) != 1 {
+	if s.log.count("no longer protected") != 1 || s.log.count(`sell-without-a-majority" route="POST /charge"`) != 1 {
 		t.Errorf("the log has:\n%s", s.log)
 	}
 }

@@ -65,35 +65,24 @@ func (c *gapStart) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	return routes, err
 }
 
-// describeGapStart says what the gap protects, and what it costs.
+// describeGapStart says what the gap protects, and what it costs. It cannot tell which routes have a lookup, because
+// a gateway announces none while it observes.
 func describeGapStart(routes []*onced.RouteState) string {
 	var w strings.Builder
 	t := cli.NewTable(&w)
-	fmt.Fprintln(t, "DIGEST\tSERVICE\tROUTE\tTHE RETRY OF AN UNRECORDED REQUEST")
+	fmt.Fprintln(t, "DIGEST\tSERVICE\tROUTE")
 	for _, s := range routes {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", s.ID, cmp.Or(cli.Printable(s.Service), "-"), cli.Printable(s.Match), retryInGap(s))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", s.ID, cmp.Or(cli.Printable(s.Service), "-"), cli.Printable(s.Match))
 	}
 	t.Flush()
 	w.WriteString(`
 On routes with a lookup or pays, new keys first wait for timeout plus lookup_after.
 Then each new key is looked up, for one retention period.
 
-A gap does not cover middleware, once_per, pays without proof, or keys that were
-quoted or came from key_from. Import those keys before you protect the route; see
+A retry still RUNS AGAIN in middleware, on a route without a lookup, or if its key
+was quoted or came from key_from. With once_per, or pays without proof, a new key
+can pay again. In those cases, import the keys before you protect the route; see
 docs/rollout.md#sell-without-a-majority.
 `)
 	return w.String()
-}
-
-// retryInGap says what happens to the retry of an operation that ran without a record.
-func retryInGap(s *onced.RouteState) string {
-	switch {
-	case s.Setting(onced.SettingPays) != "":
-		return "is refused if the lookup says that the order is paid"
-	case !s.Lookup:
-		return "RUNS AGAIN unless you import its key (no lookup)"
-	case s.SharedLookup:
-		return "waits for an operator (no lookup_by_account)"
-	}
-	return "gets the response that the lookup finds"
 }

@@ -27,6 +27,12 @@ func (r *statusReport) printReports(w io.Writer) {
 				count(onced.ObservedUnknown), count(onced.ObservedRefused), count(onced.ObservedGuarded), count(onced.ObservedUnrecorded), cli.Printable(route))
 		}
 		t.Flush()
+		for _, o := range r.Observed {
+			if o.Result == onced.ObservedUnrecorded && o.Count > 0 {
+				fmt.Fprintln(w, "\nBefore you protect a route with unrecorded requests, run onced gap start; see docs/rollout.md#sell-without-a-majority.")
+				break
+			}
+		}
 	}
 	if len(r.Unmatched) > 0 {
 		fmt.Fprint(w, "\nIn the last 24 hours, these requests had an Idempotency-Key, but matched no route, so nothing protected them:\n\n")

@@ -51,7 +51,8 @@ func (s *sinceFlag) leaveOutEarlier(w io.Writer, records []onced.Record) []onced
 		return r.CreatedAt < s.at || r.Imported || r.GapQuietAt != 0 || r.UnknownReason == stored.LostStep
 	})
 	if n := all - len(records); n > 0 {
-		fmt.Fprintf(w, "skipped %s that may have been used before %s\n", english.Plural(n, "key", ""), formatInstant(s.at, time.Now()))
+		fmt.Fprintf(w, "skipped %s from before %s, from an import, or from a gap\n",
+			english.Plural(n, "key", ""), formatInstant(s.at, time.Now()))
 	}
 	return records
 }
