@@ -128,8 +128,10 @@ func (o *operation) passesOnInner(status int, outcome Outcome) bool {
 	if !o.innerFailed.Load() {
 		return false
 	}
-	hasOncePer := o.payment.isSet() || o.subject != nil && o.subject.OncePer != onced.Guard{}
-	opensGuard := hasOncePer && !o.Steps && declinesByStatus(status) && status != http.StatusPaymentRequired
+	hasOncePer := o.subject != nil && o.subject.OncePer != onced.Guard{}
+	guarded := hasOncePer || o.payment.isSet()
+	seemsDeclined := declinesByStatus(status) && status != http.StatusPaymentRequired // 402 is the handler's own decline.
+	opensGuard := guarded && !o.Steps && seemsDeclined
 	return status == int(o.innerStatus.Load()) || outcome == NotExecuted || opensGuard
 }
 
