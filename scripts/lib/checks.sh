@@ -113,11 +113,12 @@ check_extended() {
 }
 
 # Nodes, gateways, and commands report to files, because a test may neither read their output nor see them exit.
+# Like e2e, it leaves out the tests under load, whose time limits such slow nodes can miss.
 check_racenodes() {
 	local code=0
 	can_compile_c || skip_check "$(absent gcc gcc)"
 	want_e2e
-	ONCED_E2E_BINARY='' ONCED_E2E_RACE=1 GORACE="$GORACE log_path='$scratch/race'" go_test -count=1 -timeout 90m ./e2e || code=1
+	ONCED_E2E_BINARY='' ONCED_E2E_RACE=1 GORACE="$GORACE log_path='$scratch/race'" go_test -count=1 -skip "$slow" -timeout 90m ./e2e || code=1
 	! cat "$scratch"/race.* 2>/dev/null || code=1
 	return $code
 }
