@@ -21,7 +21,7 @@ func procedureBlocks(t *testing.T, page, heading string, want int) (blocks []str
 	_, section, _ := strings.Cut(recipe(t, page), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	for _, match := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, strings.TrimSpace(match[1]))
+		blocks = append(blocks, strings.TrimSpace(strings.ReplaceAll(match[1], "\n   ", "\n")))
 	}
 	if len(blocks) != want {
 		t.Fatalf("%s has %d code blocks under %q, but the test runs %d", page, len(blocks), heading, want)
@@ -97,9 +97,9 @@ func TestSellWithoutMajority(t *testing.T) {
 	c.Nodes[1].Kill()
 	c.Nodes[2].Kill()
 
-	var observe nodes.Settings
+	var observe []nodes.Settings
 	c.must(yaml.Unmarshal([]byte(steps[0]), &observe))
-	reload(observe)
+	reload(observe[0])
 	for i := range 10 {
 		list := payments("/pay", fmt.Sprint("unrecorded", i))
 		b.wantOnce(t, list, gateways[i%2])

@@ -10,5 +10,6 @@ func (g *guide) changeRoute() {
 	g.run(1, "onced routes", "responds with 503")
 	g.run(1, "onced routes accept", "Accepted 1 change", "payments", "payments <<<yes")
 	second.waitLine(g.t, "the cluster allows all routes now")
+	g.run(1, "onced gap start", "The gap has started", "start", "start <<<yes")
 	g.run(1, "onced gap end", "The gap has ended", "end", "end <<<yes")
 }

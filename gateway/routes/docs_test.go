@@ -22,7 +22,7 @@ func TestExamplesInDocs(t *testing.T) {
 		}
 		for _, example := range examples {
 			text := example[1]
-			if strings.HasPrefix(text, "- ") {
+			if strings.HasPrefix(strings.TrimSpace(text), "- ") {
 				text = "gateway:\n  routes:" + strings.ReplaceAll("\n"+text, "\n", "\n    ")
 			}
 			c, err := decode(text)
