@@ -1,21 +1,15 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"os"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/protect"
 )
 
@@ -57,30 +51,59 @@ func (o *operation) leave() {
 	}
 }
 
-// admit takes a slot and then reserves the key. The order matters, because a reservation that cannot run would
-// block the key. If more than half of the slots are in use, duplicates do not hold one while they wait.
-func (o *operation) admit() (onced.ReserveResult, error) {
-	if o.policy.IsGuarded() {
-		return o.admitGuarded()
+// admission returns the admission of the operation's current reserve.
+func (o *operation) admission() *admission.Admission {
+	return &admission.Admission{
+		Keeper: o.g.Keeper, Internal: o.g.Internal, RequestTimeout: o.g.RequestTimeout,
+		Request: &o.reservation.Request, Wait: o.wait, Client: o.req.Context(), Closing: o.g.closing,
+		Round: o.round, ReplayOnly: o.replayWithoutSlot, Settle: o.settleBlockers,
 	}
-	for end := time.Now().Add(o.wait); ; {
-		if o.admitted = o.g.enter(o.cfg, o.policy); !o.admitted {
-			return o.replayWithoutSlot()
-		}
-		wait := max(0, time.Until(end))
-		if o.cfg.limiters[o.policy.Match].busy() {
-			wait = 0
-		}
-		granted, err := o.reserve(wait)
-		if err == nil && !granted.Replayed {
-			return granted, nil
-		}
+}
+
+// round takes a slot and then reserves the key. The order matters, because a reservation that cannot run would block the key.
+func (o *operation) round(left time.Duration) admission.Result {
+	o.admitted = o.g.enter(o.cfg, o.policy)
+	if !o.admitted {
+		return admission.Result{NoSlot: true}
+	}
+	r := o.reserve(left)
+	if r.Err != nil || r.Replayed {
 		o.leave()
-		left := time.Until(end)
-		if onced.CodeOf(err) != onced.CodeRequestInProgress || left <= 0 || !o.awaitEnd(left) {
-			return granted, err
-		}
 	}
+	if denial := r.Order.Denied(r.Err); r.Err != nil && denial != nil {
+		o.noteDenial(denial)
+		r.Err = denial
+	}
+	return r
+}
+
+// reserve reserves the key. If the outcome of an earlier attempt is unknown and the route has a lookup, it
+// looks up the operation. During a gap, it does so before it returns a reservation.
+func (o *operation) reserve(left time.Duration) admission.Result {
+	o.reservation.State = protect.State{
+		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.AsksInGap(), SharedLookup: o.cfg.SharesLookup(o.policy),
+	}
+	// A wait inside the reserve saves calls. But it holds the slot, and does not look up a blocker that becomes unknown.
+	wait := left
+	if o.policy.IsGuarded() || o.cfg.limiters[o.policy.Match].busy() {
+		wait = 0
+	}
+	r := admission.Reserve(o.req.Context(), o.reservation, o.order, wait)
+	if o.reservation.State.Step == protect.LookUp {
+		order := r.Order
+		r = o.lookUp(r.Err, left)
+		r.Order = cmp.Or(r.Order, order)
+	} else if onced.CodeOf(r.Err) == onced.CodeOutcomeUnknown && !o.policy.HasPays() { // The node knows what the lookup of an order can settle.
+		r.Err = o.adviseWithoutLookup(r.Err)
+	}
+	o.hadLabels = o.hadLabels || r.Record.Attempt > 1
+	switch o.reservation.State.Step {
+	case protect.Ask:
+		r.ReserveResult, r.Err = o.askInGap(r.ReserveResult)
+	case protect.Release: // the reservation could not be confirmed
+		o.settle(protect.Ending{Outcome: protect.NotExecuted}, nil)
+	}
+	return r
 }
 
 // replayWithoutSlot handles a request when the route has no free slot. It can still respond with a replay or a
@@ -107,223 +130,4 @@ func (g *Gateway) overloaded(p *routes.Policy) error {
 	g.Meter.Overloaded(p.Match, "max_concurrent")
 	return &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: time.Second, Detail: fmt.Sprintf(
 		"the route has reached its limit of %d concurrent requests (max_concurrent); nothing was started", p.MaxConcurrent)}
-}
-
-// awaitEnd waits for up to left until the key's running operation has ended or another attempt can take over. It
-// returns false if the Keeper does not respond.
-func (o *operation) awaitEnd(left time.Duration) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), left+o.g.RequestTimeout)
-	defer cancel()
-	var lease onced.Instant
-	for end := time.Now().Add(left); left > 0; left = time.Until(end) {
-		wait := min(left, onced.MaxWait)
-		if o.policy.OnLapse == onced.Retry { // an expired lease does not change the state, so compare the leases
-			wait = min(wait, o.policy.Lease)
-		}
-		rec, err := o.g.Keeper.Get(ctx, onced.GetRequest{ID: o.id, Wait: wait})
-		switch {
-		case onced.CodeOf(err) == onced.CodeKeyNotFound:
-			return true
-		case err != nil:
-			return false
-		case rec.State != onced.StateInProgress || rec.LeaseExpiresAt == lease:
-			return true
-		}
-		lease = rec.LeaseExpiresAt
-	}
-	return true
-}
-
-// bodyMemory counts the bytes of bodies in memory, in total and for each tenant.
-type bodyMemory struct {
-	meter Meter
-
-	mu          sync.Mutex
-	limit, used int64
-	byTenant    map[string]int64
-}
-
-func (m *bodyMemory) setLimit(n int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.limit = n
-}
-
-// free returns the number of bytes below the limit, which can be negative.
-func (m *bodyMemory) free() int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.limit - m.used
-}
-
-// tryAdd counts n more bytes of a request. It returns false if they exceed a limit. own is the number of bytes
-// that the request already uses. A tenant can use at most half of the memory, so that it cannot block all others,
-// but a single request can use more. shared disables the limit for tenants.
-func (m *bodyMemory) tryAdd(tenant string, n, own int64, shared bool) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	used := m.byTenant[tenant]
-	if m.used+n > m.limit || !shared && used != own && 2*(used+n) > m.limit {
-		return false
-	}
-	m.addLocked(tenant, n)
-	return true
-}
-
-// add counts n bytes, even if they exceed the limit. n can be negative.
-func (m *bodyMemory) add(tenant string, n int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.addLocked(tenant, n)
-}
-
-func (m *bodyMemory) addLocked(tenant string, n int64) {
-	if m.byTenant == nil {
-		m.byTenant = map[string]int64{}
-	}
-	m.used += n
-	if m.byTenant[tenant] += n; m.byTenant[tenant] == 0 {
-		delete(m.byTenant, tenant)
-	}
-	m.meter.BodyBytes(n)
-}
-
-// addBody counts n bytes of the request body until the operation ends. It returns an unavailable problem if they
-// exceed a limit.
-func (o *operation) addBody(n int64) error {
-	if !o.g.bodies.tryAdd(o.id.Tenant, n, o.bodyBytes, o.cfg.Account.Single()) {
-		return o.outOfMemory()
-	}
-	o.bodyBytes += n
-	return nil
-}
-
-// countBody counts n bytes of the response until the operation ends, even if they exceed a limit. n can be negative.
-func (o *operation) countBody(n int64) {
-	o.bodyBytes += n
-	o.g.bodies.add(o.id.Tenant, n)
-}
-
-func (o *operation) outOfMemory() error {
-	o.g.Meter.Overloaded(o.policy.Match, "max_body_memory")
-	return onced.Problemf(onced.CodeUnavailable, "the gateway has no memory left for the request body (max_body_memory); nothing was started")
-}
-
-// maxPiece limits how much memory is allocated before more of a body arrives, so that a client cannot claim a lot
-// of memory by announcing a large body.
-const maxPiece = 32 << 10
-
-// extendDeadline returns the deadline for the next byte of a body after n more bytes have arrived. Every byte
-// extends the deadline, but never beyond the longest pause. Otherwise, a client could send data quickly and then
-// occupy the memory for a long time.
-func extendDeadline(s *routes.Settings, deadline, now time.Time, n int) time.Time {
-	deadline = deadline.Add(time.Duration(float64(n) / float64(s.BodyRate) * float64(time.Second)))
-	if latest := now.Add(s.BodyTimeout); deadline.After(latest) {
-		return latest
-	}
-	return deadline
-}
-
-// readBody reads the body of the request. It returns request_too_large if the body exceeds the route's
-// max_request, invalid_request if the body is malformed, incomplete, or too slow, and unavailable if there is
-// no memory for it.
-func (o *operation) readBody(w http.ResponseWriter) ([]byte, error) {
-	if grpcwire.Is(o.req.Header) {
-		return o.readCall(w)
-	}
-	return o.readFrom(w, http.MaxBytesReader(w, o.req.Body, o.policy.MaxRequest))
-}
-
-// readFrom is readBody for a source that ends after max_request bytes.
-func (o *operation) readFrom(w http.ResponseWriter, source io.Reader) ([]byte, error) {
-	length := o.req.ContentLength
-	if length > o.policy.MaxRequest {
-		return nil, tooLarge(o.policy.MaxRequest)
-	}
-	if length > o.g.bodies.free() {
-		return nil, o.outOfMemory()
-	}
-	if length < 0 {
-		length = o.policy.MaxRequest
-	}
-	rc := http.NewResponseController(w)
-	body, deadline := []byte(nil), time.Now().Add(o.cfg.BodyTimeout)
-	for {
-		body = growBody(body, length)
-		rc.SetReadDeadline(deadline)
-		n, err := source.Read(body[len(body):min(cap(body), len(body)+maxPiece)])
-		body, deadline = body[:len(body)+n], extendDeadline(o.cfg.Settings, deadline, time.Now(), n)
-		if n > 0 {
-			if err := o.addBody(int64(n)); err != nil {
-				return nil, err
-			}
-		}
-		if err == io.EOF {
-			rc.SetReadDeadline(time.Time{}) // the deadline would also apply to the next request
-			return body, nil
-		}
-		if err != nil {
-			return nil, o.bodyError(err)
-		}
-	}
-}
-
-// growBody returns body with room for the next piece. If the length is known, there is also room for one more
-// byte, so that the last Read can return io.EOF. The capacity grows by a quarter, and not past a known length, so that
-// it stays close to the bytes that max_body_memory counts.
-func growBody(body []byte, length int64) []byte {
-	piece := maxPiece
-	if length >= 0 {
-		piece = int(max(1, min(int64(piece), length-int64(len(body))+1)))
-	}
-	if cap(body)-len(body) >= piece {
-		return body
-	}
-	size := int64(len(body) + len(body)/4 + piece)
-	if length >= int64(len(body)) {
-		size = min(size, length+1)
-	}
-	return append(make([]byte, 0, size), body...)
-}
-
-func (o *operation) bodyError(err error) error {
-	var exceeded *http.MaxBytesError
-	switch {
-	case errors.As(err, new(*onced.Problem)):
-		return err
-	case errors.As(err, &exceeded):
-		return tooLarge(o.policy.MaxRequest)
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		o.g.Meter.Overloaded(o.policy.Match, "slow_body")
-		o.client.unreadTimeout = 0 // the client has already used up its time
-		return protect.BrokenBody("the request body arrived too slowly: expected at least %d bytes per second, with pauses of at most %s", o.cfg.BodyRate, o.cfg.BodyTimeout)
-	}
-	return protect.BrokenBody("the request body is incomplete (%v)", err)
-}
-
-func tooLarge(max int64) error {
-	return onced.Problemf(onced.CodeRequestTooLarge, "the request body is larger than %d bytes, which is the limit for this operation", max)
-}
-
-// decodeBody decodes a compressed body, so that the fingerprint does not depend on the compression. If it cannot
-// decode the body, it returns it unchanged, with its codings. It returns request_too_large if the decoded body is
-// larger than max bytes.
-//
-// It decodes only gzip and deflate, because other codings allow a small request to cause a lot of work. In brotli,
-// 14 bytes can declare and fill a window of 16 MiB, and 1 MiB can take half a minute of CPU time.
-func decodeBody(h http.Header, body []byte, max int64) (plain []byte, codings string, err error) {
-	codings = strings.Join(h["Content-Encoding"], ",")
-	for _, name := range coding.List(codings) {
-		if name != "gzip" && name != "deflate" {
-			return body, codings, nil
-		}
-	}
-	plain, err = coding.Decode(codings, body, max)
-	switch {
-	case errors.Is(err, coding.ErrTooLarge):
-		return nil, "", tooLarge(max)
-	case err != nil:
-		return body, codings, nil
-	}
-	return plain, "", nil
 }

@@ -25,7 +25,7 @@ func (o *operation) guardUnderOtherIssuers() error {
 			if tenant == o.id.Tenant || g.AcrossAccounts {
 				continue
 			}
-			others, err := o.underGuard(ctx, g, onced.ListRequest{Tenant: tenant})
+			others, err := o.admission().UnderGuard(ctx, g, onced.ListRequest{Tenant: tenant})
 			if err != nil {
 				return err
 			}

@@ -78,7 +78,6 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	}
 	if payment != nil {
 		o.order = lookup.NewOrder(o.g.upstream, o.cfg.Settings, o.policy, o.req, orderURL)
-		o.reservation.LookUpOrder = o.order.Send
 	}
 	return nil
 }

@@ -26,14 +26,14 @@ var (
 // earlier releases.
 var otherSpellings = map[string][]string{"https://accounts.google.com": {"accounts.google.com"}, "accounts.google.com": {"https://accounts.google.com"}}
 
-// admitAcrossIssuers is like admit, but returns a reservation only if no other issuer has the key.
+// admitAcrossIssuers runs the admission, but returns a reservation only if no other issuer has the key.
 func (o *operation) admitAcrossIssuers() (onced.ReserveResult, error) {
 	if !o.cfg.Account.FromToken() {
-		return o.admit()
+		return o.admission().Run()
 	}
 	request := o.reservation.Request // A reserve can change it.
 	for moved := false; ; moved = true {
-		granted, err := o.admit()
+		granted, err := o.admission().Run()
 		if onced.CodeOf(err).IsGuard() && !moved { // The operation that blocks a retry can be its own.
 			if _, issuer, _ := o.findUnderOtherIssuer(); issuer != "" {
 				o.reservation.Request = request
@@ -141,7 +141,7 @@ func (o *operation) abandon(request onced.ReserveRequest) {
 	r := o.reservation
 	o.reservation = &protect.Operation{
 		Keeper: r.Keeper, Internal: r.Internal, Timeout: r.Timeout, Log: r.Log, LeaseEnds: r.LeaseEnds,
-		EarlierFingerprints: r.EarlierFingerprints, LookUpOrder: r.LookUpOrder, Request: request,
+		EarlierFingerprints: r.EarlierFingerprints, Request: request,
 	}
 }
 

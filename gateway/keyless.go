@@ -40,7 +40,7 @@ func (o *operation) acquireLock() (*keyless.Result, error) {
 	var first onced.Token
 	for end := time.Now().Add(o.wait); ; {
 		result, err := o.lock.Acquire(o.background())
-		if onced.CodeOf(err) != onced.CodeRequestInProgress || onced.AsProblem(err).Record == nil || !o.stillWanted() {
+		if onced.CodeOf(err) != onced.CodeRequestInProgress || onced.AsProblem(err).Record == nil || !o.admission().StillWanted() {
 			return result, err
 		}
 		holder := onced.AsProblem(err).Record.Token

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/protect"
@@ -34,35 +35,36 @@ func (o *operation) query() *lookup.Query {
 }
 
 // lookUp queries the upstream about an operation whose outcome is unknown, on behalf of a duplicate
-// (docs/lookups.md). rec is the operation's record, and refusal is the client's error if the lookup does not settle the
-// outcome. Like a reserve, lookUp returns a replay, a reservation, or an error.
-func (o *operation) lookUp(rec onced.Record, refusal error) (granted onced.ReserveResult, err error) {
+// (docs/lookups.md). refusal has the operation's record, and is the client's error if the lookup does not settle the
+// outcome. wait limits the wait for another lookup.
+func (o *operation) lookUp(refusal error, wait time.Duration) (r admission.Result) {
+	rec := *onced.AsProblem(refusal).Record
 	q := o.query()
 	if q.AwaitsOperator(rec) || rec.ErasedAt != 0 { // The cluster would refuse to take an erased record over.
-		return onced.ReserveResult{}, adviseUnknown(refusal, 0, 0)
+		return admission.Result{Err: adviseUnknown(refusal, 0, 0)}
 	}
 	if rec.RouteDigest != "" && !o.g.owns(rec) { // Without a digest, the equal fingerprint shows that the secret is the same.
 		if o.g.logLimit.due(o.policy.Match, "other service") {
 			o.recordLog(rec).Warn("gateway: not looking up a key that may belong to another service; see docs/cluster.md#several-services")
 		}
-		return onced.ReserveResult{}, adviseWithLookup(refusal, o.policy, rec, onced.InstantOf(time.Now()))
+		return admission.Result{Err: adviseWithLookup(refusal, o.policy, rec, onced.InstantOf(time.Now()))}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+q.MaxDuration())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+wait+q.MaxDuration())
 	defer cancel()
-	lockErr := o.g.settler().Settle(ctx, q, rec, lookup.Options{Wait: o.wait}, func(f lookup.Finding) {
+	lockErr := o.g.settler().Settle(ctx, q, rec, lookup.Options{Wait: wait}, func(f lookup.Finding) {
 		o.probe, o.hadLabels = ProbeResult(f.Result), rec.Subject != nil
 		switch f.Result {
 		case lookup.Found: // If another response has been stored in the meantime, that one counts.
 			o.reservation.End(f.Ending)
 			result, _ := o.reservation.Record(ctx)
-			granted, err = o.replayFound(result, refusal)
+			r.ReserveResult, r.Err = o.replayFound(result, refusal)
 		case lookup.NotFound: // the duplicate takes over
 			o.reservation.State = o.reservation.State.Next(protect.Event{Outcome: protect.NotExecuted})
-			granted, err = o.reservation.Reserve(ctx, 0)
+			r = admission.Reserve(ctx, o.reservation, o.order, 0)
 		case lookup.Ambiguous:
-			err = adviseUnknown(refusal, 0, 0)
+			r.Err = adviseUnknown(refusal, 0, 0)
 		default:
-			err = adviseWithLookup(refusal, o.policy, rec, f.Now)
+			r.Err = adviseWithLookup(refusal, o.policy, rec, f.Now)
 		}
 	})
 	if lockErr != nil { // someone else is looking up the operation
@@ -70,9 +72,9 @@ func (o *operation) lookUp(rec onced.Record, refusal error) (granted onced.Reser
 		if other := onced.AsProblem(lockErr).Record; other != nil && other.LeaseExpiresAt.Add(-other.Lease) > o.policy.AttemptWindow(rec).RetryUntil(rec) {
 			left = 0 // that lookup started after the advice had ended
 		}
-		return onced.ReserveResult{}, adviseUnknown(refusal, 0, left)
+		return admission.Result{Err: adviseUnknown(refusal, 0, left)}
 	}
-	return granted, err
+	return r
 }
 
 // replayFound returns the replay after a lookup.FoundEnding was recorded with result, or refusal if it was not.
@@ -89,20 +91,8 @@ func (o *operation) replayFound(result protect.Result, refusal error) (onced.Res
 	return onced.ReserveResult{Replayed: true, Record: rec}, nil
 }
 
-// lookUpBlockers looks up the operations that have caused a guard_outcome_unknown problem. It reports whether they have
-// changed, and returns the problem with the advice that applies if they have not. first is false if the request has just done
-// the same.
-func (o *operation) lookUpBlockers(refusal error, first bool) (changed bool, _ error) {
-	ctx, cancel := o.waitContext(o.g.RequestTimeout)
-	defer cancel()
-	blockers, err := o.blockers(ctx, onced.StateUnknown)
-	if err != nil {
-		o.log.Debug("gateway: listing the operations that block a request failed", "error", err)
-		return false, refusal
-	}
-	if len(blockers) == 0 { // They have just been settled, or only a retry of their key can do that.
-		return first, refusal
-	}
+// settleBlockers implements [admission.Admission.Settle].
+func (o *operation) settleBlockers(blockers []onced.Record, refusal error) (bool, error) {
 	changed, last, advised := o.g.resolver.SettleBlockers(o.background(), lookup.Blocked{
 		Settings: o.cfg.Settings, Policy: o.policy, Tenant: o.id.Tenant, Fingerprint: o.fingerprint, Request: o.req,
 	}, blockers, refusal)

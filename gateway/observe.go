@@ -110,10 +110,9 @@ func (ob *observation) record(body []byte) {
 	defer o.release()
 	o.req.Body = io.NopCloser(bytes.NewReader(body))
 	err := o.identify(nil)
-	if err == nil {
-		o.reservation.ObserveOrder(o.req.Context())
-		_, denial := o.order.Conclude(nil)
-		o.noteDenial(denial)
+	if o.order != nil {
+		answer := o.order.Ask(o.req.Context(), o.reservation, onced.Question{Within: orderPatience})
+		o.noteDenial(answer.Denial)
 	}
 	close(ob.asked)
 	if errors.Is(err, errUnprotected) {

@@ -164,28 +164,6 @@ func (o *operation) logUnknown(reason string) {
 // consoleLink returns a log attribute with the address of the key in the web console, or none without a console.
 func (o *operation) consoleLink() slog.Attr { return logattr.ConsoleLink(o.g.Console, o.id) }
 
-// reserve reserves the key. If the outcome of an earlier attempt is unknown and the route has a lookup, it
-// looks up the operation. During a gap, it does so before it returns a reservation.
-func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
-	o.reservation.State = protect.State{
-		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.AsksInGap(), SharedLookup: o.cfg.SharesLookup(o.policy),
-	}
-	granted, err := o.reservation.Reserve(o.req.Context(), wait)
-	if o.reservation.State.Step == protect.LookUp {
-		granted, err = o.lookUp(*onced.AsProblem(err).Record, err)
-	} else if onced.CodeOf(err) == onced.CodeOutcomeUnknown && !o.policy.HasPays() { // The node knows what the lookup of an order can settle.
-		err = o.adviseWithoutLookup(err)
-	}
-	o.hadLabels = o.hadLabels || granted.Record.Attempt > 1
-	switch o.reservation.State.Step {
-	case protect.Ask:
-		return o.askInGap(granted)
-	case protect.Release: // the reservation could not be confirmed
-		o.settle(protect.Ending{Outcome: protect.NotExecuted}, nil)
-	}
-	return granted, err
-}
-
 // logLeaseEnd logs that the running operation has lost its reservation, or is about to.
 func (o *operation) logLeaseEnd(err error, lost bool) {
 	if lost {

@@ -92,11 +92,11 @@ func (t *Trial) LookUpOrder(ctx context.Context) (onced.OrderStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(max(t.Match.Policy.Timeout, time.Second), DefaultRequestTimeout))
 	defer cancel()
 	order := lookup.NewOrder(t.client(), t.Settings, t.Match.Policy, outbound.WithRequestID(t.Request), target)
-	status, err := order.Send(ctx)
-	if _, denial := order.Conclude(nil); denial != nil {
-		return "", fmt.Errorf("the lookup returned status %d", denial.Status)
+	answer, err := order.Send(ctx)
+	if answer.Denial != nil {
+		return "", fmt.Errorf("the lookup returned status %d", answer.Denial.Status)
 	}
-	return status, err
+	return answer.Status, err
 }
 
 func (t *Trial) client() *upstream.Client {

@@ -34,8 +34,8 @@ type Operation struct {
 	// Answerer answers the questions of the Keeper. It is required if Request has a Lookup.
 	Answerer *Answerer
 
-	// LookUpOrder returns the status of the order. It is required if Request has Pays. Another goroutine calls it, and is not
-	// awaited once ctx has ended. An error is logged, and means onced.OrderUnknown.
+	// LookUpOrder returns the status of the order. Another goroutine calls it, and is not awaited once ctx has ended. An
+	// error is logged, and means onced.OrderUnknown. If it is nil, Reserve returns the question about an order to its caller.
 	LookUpOrder func(ctx context.Context) (onced.OrderStatus, error)
 
 	State State
@@ -71,6 +71,9 @@ func (o *Operation) Reserve(ctx context.Context, wait time.Duration) (onced.Rese
 			return granted, err
 		}
 		if q := *granted.Question; q.Order {
+			if o.LookUpOrder == nil {
+				return granted, nil
+			}
 			if wait == 0 {
 				late++
 			}

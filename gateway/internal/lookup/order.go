@@ -10,13 +10,14 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync/atomic"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
+	"github.com/onced/onced/internal/timelimit"
+	"github.com/onced/onced/protect"
 )
 
 // maxOrderBody limits the response about an order, before and after it is decoded.
@@ -29,9 +30,12 @@ type Order struct {
 	policy   *routes.Policy
 	request  *http.Request
 	fullURL  bool // the request has the gateway's credentials, and nothing of the client's
+}
 
-	sent   atomic.Bool
-	denial atomic.Pointer[Denial]
+// Answer is what the service has said about an order.
+type Answer struct {
+	Status onced.OrderStatus
+	Denial *Denial // nil unless Status is onced.OrderDenied
 }
 
 // NewOrder returns the lookup for a client's request. target comes from [routes.Match.Payment].
@@ -52,10 +56,21 @@ func NewOrder(c *upstream.Client, s *routes.Settings, p *routes.Policy, in *http
 	return &Order{upstream: c, policy: p, request: out}
 }
 
+// Ask sends the lookup within the time of a question, and adds the answer to the next reserve of op.
+func (o *Order) Ask(ctx context.Context, op *protect.Operation, q onced.Question) *Answer {
+	answer, err := timelimit.Call(context.WithoutCancel(ctx), q.Within, o.Send)
+	if err != nil {
+		op.Log.Error("the lookup of an order failed, which counts as pending", "route", o.policy.Match, "error", err, "limit", q.Within)
+		answer.Status = onced.OrderUnknown
+	}
+	payment := *op.Request.Pays
+	payment.Answer = onced.OrderAnswer{Token: q.Token, Status: answer.Status}
+	op.Request.Pays = &payment
+	return &answer
+}
+
 // Send sends the lookup. Its error explains a response without a status, and is safe to log.
-func (o *Order) Send(ctx context.Context) (onced.OrderStatus, error) {
-	o.sent.Store(true)
-	o.denial.Store(nil)
+func (o *Order) Send(ctx context.Context) (Answer, error) {
 	out := o.request.Clone(ctx)
 	trace := outbound.StartTrace(out, true)
 	defer trace.End()
@@ -64,22 +79,23 @@ func (o *Order) Send(ctx context.Context) (onced.OrderStatus, error) {
 	}
 	resp, err := o.upstream.Send(out, false, nil)
 	if err != nil {
-		return "", err
+		return Answer{}, err
 	}
 	defer resp.Body.Close()
 	trace.Status = resp.StatusCode
 	if o.fullURL && (resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden) {
-		return "", fmt.Errorf("the lookup returned status %d: check the credentials in lookup_headers", resp.StatusCode)
+		return Answer{}, fmt.Errorf("the lookup returned status %d: check the credentials in lookup_headers", resp.StatusCode)
 	}
 	if problem := denials[resp.StatusCode]; problem != nil {
-		o.denial.Store(&Denial{Status: resp.StatusCode, Challenge: resp.Header["Www-Authenticate"], problem: *problem})
-		return onced.OrderDenied, nil
+		denial := &Denial{Status: resp.StatusCode, Challenge: resp.Header["Www-Authenticate"], problem: *problem}
+		return Answer{onced.OrderDenied, denial}, nil
 	}
 	body, err := readOrder(resp)
 	if err != nil {
-		return "", err
+		return Answer{}, err
 	}
-	return o.policy.OrderStatus(body)
+	status, err := o.policy.OrderStatus(body)
+	return Answer{Status: status}, err
 }
 
 // readOrder returns the decoded body of a response that can have the current status of an order.
@@ -106,17 +122,16 @@ func readOrder(resp *http.Response) ([]byte, error) {
 	return plain, nil
 }
 
-// Conclude reports whether a lookup was sent since the last call, and returns its denial, if any. refusal is the result of the
-// reserve that had the answer. o can be nil.
-func (o *Order) Conclude(refusal error) (sent bool, _ *Denial) {
-	if o == nil || !o.sent.Swap(false) {
-		return false, nil
+// Denied returns the denial that replaces the refusal of the reserve with this answer, or nil. a can be nil.
+func (a *Answer) Denied(refusal error) *Denial {
+	if a == nil || a.Denial == nil {
+		return nil
 	}
-	d := o.denial.Swap(nil)
-	if d != nil && onced.CodeOf(refusal) == onced.CodeOutcomeUnknown {
+	d := *a.Denial
+	if onced.CodeOf(refusal) == onced.CodeOutcomeUnknown {
 		d.problem.Detail += ", but an earlier one with its key may have paid the order"
 	}
-	return true, d
+	return &d
 }
 
 // Denial is the error for a client to which the service does not show the order. It wraps a [onced.Problem].
