@@ -5,10 +5,10 @@ import (
 	"fmt"
 )
 
-// Warning describes a way in which a service has less protection than its code asks for.
+// Warning describes a way in which a service has less protection than its code asks for, or a route that refuses new keys.
 type Warning struct {
-	Kind    string `json:"kind"`    // pattern, transaction, hook, or result; later clients can send others
-	Subject string `json:"subject"` // the pattern, the function, the framework, or the step
+	Kind    string `json:"kind"`    // pattern, transaction, hook, result, or breaker; later clients can send others
+	Subject string `json:"subject"` // the pattern, the function, the framework, the step, or the route
 }
 
 var warningTexts = map[string]string{
@@ -22,11 +22,18 @@ var warningTexts = map[string]string{
 		"or an operator: return a small, plain value, such as an ID",
 }
 
-// explainWarnings returns the hints for the warnings of middleware. They do not affect Health, because any client can send one.
+const breakerWarning = "the circuit breaker of %q has refused new keys in the last minute, because your service failed or fell behind; " +
+	"it lets them through again by itself; see docs/gateway.md#when-your-service-fails"
+
+// explainWarnings returns the hints for the warnings. They do not affect Health, because any client can send one.
 func (s *ClusterStatus) explainWarnings() (hints []string) {
 	for _, w := range s.Warnings {
 		text := cmp.Or(warningTexts[w.Kind], "a middleware warns about %q, and the log of its service says why")
-		hints = append(hints, HintWarning+fmt.Sprintf(text, w.Subject)+"; see docs/middleware.md#warnings")
+		text += "; see docs/middleware.md#warnings"
+		if w.Kind == "breaker" {
+			text = breakerWarning
+		}
+		hints = append(hints, HintWarning+fmt.Sprintf(text, w.Subject))
 	}
 	return hints
 }

@@ -274,7 +274,7 @@ groups:
             Start the gateway. The operations that it was forwarding become `unknown`, so check that they are
             [settled](docs/lookups.md#if-a-gateway-fails-for-good).
       - alert: OncedGatewayOverloaded
-        expr: rate(onced_gateway_overloaded_total{reason!="slow_body"}[2m]) > 0
+        expr: rate(onced_gateway_overloaded_total{reason!~"slow_body|breaker"}[2m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -282,6 +282,15 @@ groups:
           description: |-
             The refused requests did not run. Check whether your service has become slow. If it can handle more requests,
             raise the setting in the `reason` label.
+      - alert: OncedBreakerOpen
+        expr: rate(onced_gateway_overloaded_total{reason="breaker"}[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses new keys of {{ $labels.route }}, because the service is in trouble."
+          description: |-
+            Repair your service, and the [circuit breaker](docs/gateway.md#when-your-service-fails) closes by itself. The
+            gateway's log says if the service fails only for one account.
       - alert: OncedOutcomesUnknown
         expr: max by (namespace, job, route) (onced_unknown_oldest_seconds) > 300
         labels: {severity: warning}

@@ -165,6 +165,19 @@ tests:
           - exp_labels: {severity: warning, job: onced, instance: n1, reason: max_concurrent}
             exp_annotations: {summary: "n1 refuses requests because of max_concurrent."}
 
+  - name: a short outage of the service, then a long one
+    interval: 1m
+    input_series:
+      - {series: 'onced_gateway_overloaded_total{instance="g1", route="POST /charge", reason="breaker"}', values: 1 500x9 600+100x9}
+    alert_rule_test:
+      - {alertname: OncedBreakerOpen, eval_time: 4m, exp_alerts: []}
+      - {alertname: OncedGatewayOverloaded, eval_time: 19m, exp_alerts: []}
+      - alertname: OncedBreakerOpen
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: g1, route: POST /charge, reason: breaker}
+            exp_annotations: {summary: "g1 refuses new keys of POST /charge, because the service is in trouble."}
+
   - name: two nodes report a key until it is settled
     interval: 1m
     input_series:

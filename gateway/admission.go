@@ -9,9 +9,17 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/admission"
+	"github.com/onced/onced/gateway/internal/breaker"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/protect"
 )
+
+// routeLimits is what a route knows of its requests to the upstream. It outlives a reload.
+type routeLimits struct {
+	limiter           // its slots
+	listeners limiter // for late responses
+	breaker   breaker.Breaker
+}
 
 // limiter limits a route's concurrent requests to the upstream. The limit can change at any time.
 type limiter struct{ used, limit atomic.Int64 }
@@ -24,6 +32,9 @@ func (l *limiter) acquire() bool {
 	}
 	return true
 }
+
+// release frees a slot that acquire has taken.
+func (l *limiter) release() { l.used.Add(-1) }
 
 // busy reports whether more than half of the slots are in use.
 func (l *limiter) busy() bool { return 2*l.used.Load() > l.limit.Load() }
@@ -39,12 +50,18 @@ func (g *Gateway) enter(cfg *activeConfig, p *routes.Policy) bool {
 
 // leave frees a slot that enter has taken.
 func (g *Gateway) leave(cfg *activeConfig, p *routes.Policy) {
-	cfg.limiters[p.Match].used.Add(-1)
+	cfg.limiters[p.Match].release()
 	g.Meter.InFlight(p.Match, -1)
 }
 
-// leave frees the operation's slot, if it has one.
+// leave gives up what a round has taken.
 func (o *operation) leave() {
+	o.circuit.End(breaker.Neutral)
+	o.freeSlot()
+}
+
+// freeSlot frees the operation's slot, if it has one.
+func (o *operation) freeSlot() {
 	if o.admitted {
 		o.admitted = false
 		o.g.leave(o.cfg, o.policy)
@@ -60,10 +77,15 @@ func (o *operation) admission() *admission.Admission {
 	}
 }
 
-// round takes a slot and then reserves the key. The order matters, because a reservation that cannot run would block the key.
+// round asks the breaker, takes a slot, and then reserves the key. The order matters, because a reservation that cannot run
+// would block the key.
 func (o *operation) round(left time.Duration) admission.Result {
+	if err := o.passBreaker(); err != nil {
+		return admission.Result{Err: err}
+	}
 	o.admitted = o.g.enter(o.cfg, o.policy)
 	if !o.admitted {
+		o.leave()
 		return admission.Result{NoSlot: true}
 	}
 	r := o.reserve(left)

@@ -87,14 +87,7 @@ func (o *operation) runAsync() {
 		defer o.g.running.done()
 		defer func() { <-o.g.async }()
 		defer o.release()
-		defer func() {
-			p := recover()
-			if p != nil && p != http.ErrAbortHandler {
-				o.log.Error("gateway: an operation ended in a panic", "panic", p, "stack", string(debug.Stack()))
-				p = http.ErrAbortHandler
-			}
-			ended <- p
-		}()
+		defer func() { ended <- o.logPanic(recover()) }()
 		o.run()
 	}()
 	if o.prefer.wait == 0 {
@@ -112,6 +105,15 @@ func (o *operation) runAsync() {
 	if p != nil {
 		panic(p)
 	}
+}
+
+// logPanic logs the result of recover outside a handler, and returns the value with which a handler would have to panic, or nil.
+func (o *operation) logPanic(p any) any {
+	if p == nil || p == http.ErrAbortHandler {
+		return p
+	}
+	o.log.Error("gateway: an operation ended in a panic", "panic", p, "stack", string(debug.Stack()))
+	return http.ErrAbortHandler
 }
 
 // accept sends 202 with the location of the operation's status. It returns false if another response has

@@ -104,7 +104,7 @@ func (g *Gateway) watchPassedCookie(cfg *activeConfig, resp *http.Response) {
 
 // noteCookie notes that the operation's tenant uses its key. It is safe to repeat.
 func (o *operation) noteCookie(ctx context.Context) error {
-	retention := min(o.policy.Timeout+o.policy.LongestRetention()+o.policy.Tombstone+noteSlack, onced.MaxRetention)
+	retention := min(o.policy.AttemptTime()+o.policy.LongestRetention()+o.policy.Tombstone+noteSlack, onced.MaxRetention)
 	return protect.StoreInternal(ctx, o.g.Internal, o.noteID(o.id.Tenant), retention, &onced.Response{Status: http.StatusNoContent})
 }
 

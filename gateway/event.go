@@ -21,6 +21,7 @@ const (
 	Released   Outcome = "released"    // the operation was not executed, and the key is unused
 	Unknown    Outcome = "unknown"     // the operation may have happened
 	Accepted   Outcome = "accepted"    // the client received 202; a second Event follows when the operation ends
+	Late       Outcome = "late"        // the client received 504, but the gateway still listens; a second Event follows
 	Guarded    Outcome = "guarded"     // a guard refused the key because of another one; nothing was started
 	Refused    Outcome = "refused"     // any other error; nothing was started
 )
@@ -71,8 +72,8 @@ func errorOutcome(code onced.Code) Outcome {
 type Meter interface {
 	// InFlight changes the number of a route's requests at the upstream.
 	InFlight(route string, change int)
-	// Overloaded counts a request that was rejected because of a limit: max_concurrent, max_body_memory, or
-	// slow_body.
+	// Overloaded counts a request that was rejected because of a limit: max_concurrent, max_body_memory,
+	// slow_body, or breaker.
 	Overloaded(route, reason string)
 	// BodyBytes changes the number of bytes of bodies in memory.
 	BodyBytes(change int64)

@@ -142,7 +142,7 @@ type activeConfig struct {
 	blobs    *blob.Client              // nil if large responses are not stored
 	proxy    *httputil.ReverseProxy    // for requests that are not protected
 	warned   sync.Map                  // the routes for which noteUnprotected has warned
-	limiters map[string]*limiter       // limit concurrent requests, by the route's match
+	limiters map[string]*routeLimits   // limit concurrent requests, by the route's match
 
 	authorizer *authorize.Client // A reload empties its cache.
 
@@ -224,8 +224,8 @@ func (g *Gateway) warn(cfg *activeConfig) {
 		case s.Policies[i].CanProbe():
 		case r.Probe != "": // Only its old name does not imply the policy.
 			g.Logger.Warn("gateway: probe, the old name of lookup, has no effect without on_unknown: lookup", "route", r.Match)
-		case r.ProbeAfter != "" && r.Pays == nil:
-			g.Logger.Warn("gateway: lookup_after (or probe_after) has no effect without lookup or pays", "route", r.Match)
+		case r.ProbeAfter != "" && r.Pays == nil && s.Policies[i].OnLapse == onced.Retry:
+			g.Logger.Warn("gateway: lookup_after (or probe_after) has no effect with on_unknown: retry", "route", r.Match)
 		}
 	}
 }

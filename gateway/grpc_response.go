@@ -129,16 +129,12 @@ func (o *operation) refuseServerStream() {
 // discardStream reads the rest of a stream whose client has received an error. Closing it would cancel the operation
 // halfway. The operation keeps its slot until the stream or the route's timeout ends.
 func (o *operation) discardStream(resp *http.Response, timeout *timeout) {
-	o.async = true
-	o.g.running.add()
-	go func() {
-		defer o.g.running.done()
-		defer o.release()
+	o.continueAlone(func(*operation) {
 		defer timeout.end(resp)
 		stop := context.AfterFunc(o.g.background, func() { timeout.cancel(context.Canceled) })
 		defer stop()
 		io.Copy(io.Discard, resp.Body)
-	}()
+	})
 }
 
 // answersCall reports whether a stored response is that of a unary gRPC call. Earlier releases did not store

@@ -72,7 +72,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 			ID: o.id, Fingerprint: o.fingerprint, OwnerSuffix: ownerSuffix(sums), Lease: o.policy.Lease, Retention: o.policy.Retention,
 			Tombstone: o.policy.Tombstone, OnLapse: o.policy.OnLapse,
 			Route: o.policy.Match, Request: outbound.TargetOf(o.req).String(), Service: o.policy.Service,
-			Timeout: o.policy.Timeout, ProbeAfter: o.policy.ProbeAfter, RouteDigest: o.cfg.digests[o.policy],
+			Timeout: o.policy.AttemptTime(), ProbeAfter: o.policy.ProbeAfter, RouteDigest: o.cfg.digests[o.policy],
 			Subject: subject, Pays: payment, ObserveGuards: o.policy.Observes && o.policy.IsGuarded(),
 		},
 	}

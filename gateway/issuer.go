@@ -117,7 +117,7 @@ func (o *operation) mayRepeat(rec onced.Record) bool {
 
 func (o *operation) issuerUse() issuers.Use {
 	return issuers.Use{
-		ID: o.id, Issuer: o.caller.Issuer, Account: o.caller.Name, Lifetime: o.policy.Timeout + o.policy.LongestRetention() + o.policy.Tombstone,
+		ID: o.id, Issuer: o.caller.Issuer, Account: o.caller.Name, Lifetime: o.policy.AttemptTime() + o.policy.LongestRetention() + o.policy.Tombstone,
 	}
 }
 

@@ -114,6 +114,7 @@ func startLedgerGateway(t *testing.T, k onced.Keeper, l *ledger, dial func(conte
 	}
 	route := probing
 	route.Timeout, route.ProbeAfter = "10s", "1s"
+	route.Breaker = new(false) // These tests need many unknown keys.
 	g, err := New(Config{Upstream: "http://payments", Tenant: "header:X-Account", ProbeHeaders: probeHeaders, Routes: []Route{route}},
 		Deps{Keeper: k, Dial: dial, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -65,6 +65,7 @@ func (o *operation) lookUp(refusal error, wait time.Duration) (r admission.Resul
 			r.Err = adviseUnknown(refusal, 0, 0)
 		default:
 			r.Err = adviseWithLookup(refusal, o.policy, rec, f.Now)
+			r.CanLookUp, r.ProofIn = true, o.policy.AttemptWindow(rec).Ends(rec).Sub(f.Now)
 		}
 	})
 	if lockErr != nil { // someone else is looking up the operation

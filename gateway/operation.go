@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/breaker"
 	"github.com/onced/onced/gateway/internal/keyless"
 	"github.com/onced/onced/gateway/internal/logattr"
 	"github.com/onced/onced/gateway/internal/lookup"
@@ -45,7 +46,7 @@ type operation struct {
 	lock        *keyless.Lock // nil if the client has sent a key
 	token       onced.Token   // 0 until the key is reserved
 	attempt     uint32
-	settled     bool        // settle was called
+	settled     bool        // settle was called, or a copy will call it
 	async       bool        // the operation runs in its own goroutine, which releases its resources
 	differs     bool        // see Event.Differs
 	probe       ProbeResult // "" if there was no lookup
@@ -55,8 +56,9 @@ type operation struct {
 	blobUnreachable bool // the stored response is in a store that fails now
 	hadLabels       bool // an earlier attempt may have given the record labels, which the route can lack
 
-	admitted  bool  // the operation counts toward max_concurrent
-	bodyBytes int64 // what the operation has added to Gateway.bodies
+	circuit   *breaker.Attempt // nil without a breaker
+	admitted  bool             // the operation counts toward max_concurrent
+	bodyBytes int64            // what the operation has added to Gateway.bodies
 
 	upstreamTrace outbound.Trace // settle ends it, so that it includes the body of the response
 }
@@ -146,6 +148,9 @@ func (o *operation) restoreBody() {
 
 // release frees the operation's slot, its lock, and the memory of its bodies.
 func (o *operation) release() {
+	if o.token != 0 && !o.settled { // after a panic, the renewals must end
+		o.reservation.StopRenewing()
+	}
 	o.leave()
 	o.lock.Unlock(o.g.background, nil)
 	o.g.bodies.add(o.id.Tenant, -o.bodyBytes)

@@ -99,7 +99,7 @@ func TestIncompleteResponse(t *testing.T) {
 			up := startUpstream(t, script)
 			route, hangs := Route{Match: "POST /charge"}, strings.HasPrefix(name, "no response")
 			if hangs {
-				route.Timeout = "1s"
+				route.Timeout, route.ProbeAfter = "1s", "0s"
 			}
 			gw := startGateway(t, up, Deps{}, route)
 			r := gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown).replayed(t, "false")

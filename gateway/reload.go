@@ -53,7 +53,7 @@ func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := &activeConfig{Settings: settings, source: c, secret: secret, limiters: map[string]*limiter{}}
+	cfg := &activeConfig{Settings: settings, source: c, secret: secret, limiters: map[string]*routeLimits{}}
 	if cfg.blobs, err = openBlobs(settings.Blobs); err != nil {
 		return nil, fmt.Errorf("gateway: blobs: %w", err)
 	}
@@ -66,11 +66,12 @@ func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
 func (g *Gateway) activate(cfg *activeConfig) {
 	old := g.config.Load()
 	for _, p := range cfg.Policies {
-		l := &limiter{}
+		l := &routeLimits{}
 		if old != nil && old.limiters[p.Match] != nil { // it counts the requests that are still running
 			l = old.limiters[p.Match]
 		}
 		l.limit.Store(p.MaxConcurrent)
+		l.listeners.limit.Store(p.MaxConcurrent)
 		cfg.limiters[p.Match] = l
 	}
 	g.bodies.setLimit(cfg.BodyMemory)

@@ -10,10 +10,12 @@ import (
 	"net/textproto"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/breaker"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
@@ -24,13 +26,20 @@ import (
 // run sends a reserved operation to the upstream once, records how it ended, and responds to the client.
 func (o *operation) run() {
 	o.reservation.StartRenewing(o.background())
-	defer func() {
-		if !o.settled { // after a panic, the renewals must end
-			o.reservation.StopRenewing()
-		}
-	}()
-	ctx, timeout := newTimeout(context.WithoutCancel(o.req.Context()), o.policy.Timeout)
-	resp, err := o.forward(ctx)
+	o.circuit.Start()
+	ctx, timeout := newTimeout(context.WithoutCancel(o.req.Context()), o.policy.AttemptTime())
+	out := o.upstreamRequest(ctx)
+	o.upstreamTrace = outbound.StartTrace(out, false)
+	if o.policy.Listens > 0 {
+		o.awaitResponse(ctx, out, timeout)
+	} else {
+		o.conclude(ctx, o.forward(out, new(atomic.Bool)), timeout)
+	}
+}
+
+// conclude receives the rest of the response, records how the operation ended, and responds to the client.
+func (o *operation) conclude(ctx context.Context, a arrival, timeout *timeout) {
+	resp, err := a.resp, a.err
 	discards := false
 	defer func() {
 		if !discards {
@@ -54,59 +63,20 @@ func (o *operation) run() {
 	}
 }
 
-// errTimeout is the cause of a context that ended because of the route's timeout.
-var errTimeout = errors.New("the service did not respond within the route's timeout")
-
-// timeout cancels a context when the upstream has used up its time. It pauses while the gateway writes to
-// the client, so that a slow client does not make the outcome unknown.
-type timeout struct {
-	timer   *time.Timer
-	resumed time.Time
-	left    time.Duration
-	cancel  context.CancelCauseFunc
-}
-
-func newTimeout(parent context.Context, d time.Duration) (context.Context, *timeout) {
-	ctx, cancel := context.WithCancelCause(parent)
-	return ctx, &timeout{timer: time.AfterFunc(d, func() { cancel(errTimeout) }), resumed: time.Now(), left: d, cancel: cancel}
-}
-
-// end closes the response, which can be nil, and cancels the context.
-func (t *timeout) end(resp *http.Response) {
-	if resp != nil {
-		resp.Body.Close()
-	}
-	t.timer.Stop()
-	t.cancel(context.Canceled)
-}
-
-func (t *timeout) pause() {
-	t.timer.Stop()
-	t.left -= time.Since(t.resumed)
-}
-
-func (t *timeout) resume() {
-	t.resumed = time.Now()
-	t.timer.Reset(max(t.left, 0))
-}
-
 // forward sends the operation to the upstream once. A *upstream.NotSentError means that the upstream did not
-// process it. After any other error, the operation may have happened.
-func (o *operation) forward(ctx context.Context) (*http.Response, error) {
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
-			o.client.sendInformational(status, http.Header(h))
-			return nil
-		},
-	})
-	ready := func() error { return o.reservation.Ready(ctx) } // connecting may have taken longer than the lease
-	out := o.upstreamRequest(ctx)
-	o.upstreamTrace = outbound.StartTrace(out, false)
+// process it. After any other error, the operation may have happened. It sets sent when it begins to send.
+func (o *operation) forward(out *http.Request, sent *atomic.Bool) arrival {
+	ctx := out.Context()
+	ready := func() error {
+		err := o.reservation.Ready(ctx) // connecting may have taken longer than the lease
+		sent.Store(err == nil)
+		return err
+	}
 	resp, err := o.g.upstream.Send(out, o.policy.ReuseConnections, ready)
 	if notSent := (*upstream.NotSentError)(nil); err != nil && !errors.As(err, &notSent) {
-		return nil, brokenBy(ctx, err)
+		return arrival{err: brokenBy(ctx, err)}
 	}
-	return resp, err
+	return arrival{resp, err}
 }
 
 // brokenBy explains an error of the connection to the service.
@@ -119,6 +89,12 @@ func brokenBy(ctx context.Context, err error) error {
 
 // upstreamRequest returns the client's request as the upstream receives it.
 func (o *operation) upstreamRequest(ctx context.Context) *http.Request {
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
+			o.client.sendInformational(status, http.Header(h))
+			return nil
+		},
+	})
 	attempt := outbound.Attempt{Token: o.token, Number: o.attempt, Body: o.body, Pays: o.policy.PaymentName()}
 	if !o.isKeyless() {
 		attempt.Key = o.id.Key
@@ -244,8 +220,10 @@ func (o *operation) matchLocation(location string) (routes.Match, *url.URL) {
 
 // ending returns how the operation ended, according to the response. The stored response includes the body
 // only if complete is set. unstored is a response that the record does not keep, but that another request needs: the
-// client of an asynchronous operation fetches it later, and equal requests without a key share it.
+// client of an asynchronous operation fetches it later, and equal requests without a key share it. ending also informs the
+// route's breaker.
 func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, unstored *onced.Response) {
+	o.circuit.End(r.breakerResult())
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
 	if r.outcome == protect.Executed && (!r.store || o.policy.OmitsResponse && !r.repeats) {
 		e.Response = outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
@@ -350,14 +328,17 @@ func (o *operation) mayBeSettled(result protect.Result) bool {
 
 // sendUnknown responds to the first request of an operation whose outcome is unknown or not recorded.
 // settles reports whether the outcome may soon be settled automatically.
-func (o *operation) sendUnknown(settles bool) {
+func (o *operation) sendUnknown(settles bool) { o.sendTimeout(Unknown, settles) }
+
+// sendTimeout is sendUnknown with the outcome for the Event.
+func (o *operation) sendTimeout(outcome Outcome, settles bool) {
 	p, left := &onced.Problem{Code: onced.CodeOutcomeUnknown}, time.Duration(0)
 	if settles {
 		left = time.Minute
 	}
 	p.AdviseUnknown(0, left)
 	e := contract.Error{Problem: p, Status: http.StatusGatewayTimeout}
-	o.observe(Unknown, o.policy.Contract.Status(e))
+	o.observe(outcome, o.policy.Contract.Status(e))
 	o.client.sendMarkedError(e, false, 0)
 }
 
@@ -368,6 +349,9 @@ func (o *operation) settle(e protect.Ending, unstored *onced.Response) protect.R
 	defer o.share(e.Outcome, unstored)
 	o.settled, o.reason = true, e.Reason
 	o.upstreamTrace.End()
+	if e.Outcome == protect.Unknown {
+		o.circuit.End(breaker.Failed) // unless a complete response has said more
+	}
 	o.reservation.End(e)
 	if e.Outcome == protect.Unknown && o.policy.CanProbe() {
 		o.g.resolver.Add(o.id, o.token, o.req)

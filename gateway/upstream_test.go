@@ -557,7 +557,7 @@ func TestAbandonedRequest(t *testing.T) {
 				up := startUpstream(t, respondWith(created))
 				awake, closed := make(chan struct{}), make(chan struct{}, 1)
 				up.setWrapConn(func(c net.Conn) net.Conn { return &hungConn{c, early, awake, closed} })
-				gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Timeout: "1s", ReuseConnections: reuse})
+				gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Timeout: "1s", ProbeAfter: "0s", ReuseConnections: reuse})
 				gw.send(charge("k", strings.Repeat("x", 512<<10))).expect(t, 504, onced.CodeOutcomeUnknown)
 				close(awake)
 				<-closed

@@ -99,13 +99,13 @@ func New(o Options) *Metrics {
 		}),
 		requests:   histogram("onced_request_duration_seconds", "Duration of HTTP API calls, including waits.", "call", "outcome"),
 		operations: counter("onced_batch_operations_total", "Operations in batches. onced_request_duration_seconds counts the batch as one call.", "call", "outcome"),
-		gateway:    histogram("onced_gateway_request_duration_seconds", "Time until the gateway had a response, including the service's time. The outcome is passed, executed, replayed, in_progress, conflict, released, unknown, accepted, guarded, or refused.", "route", "outcome"),
+		gateway:    histogram("onced_gateway_request_duration_seconds", "Time until the gateway had a response, including the service's time. The outcome is passed, executed, replayed, in_progress, conflict, released, unknown, accepted, late, guarded, or refused.", "route", "outcome"),
 		probes:     counter("onced_gateway_probes_total", "Lookups at the service. The result is found, not_found, too_early, ambiguous, or failed.", "route", "result"),
 		differing:  counter("onced_gateway_differing_replays_total", "Requests that were replayed although they differ from the first one outside only_fields.", "route"),
 		inFlight: register.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "onced_gateway_under_way", Help: "Requests in flight to the service.",
 		}, []string{"route"}),
-		overloaded: counter("onced_gateway_overloaded_total", "Requests that the gateway refused because of a limit, before anything ran. The reason is max_concurrent, max_body_memory, or slow_body.", "route", "reason"),
+		overloaded: counter("onced_gateway_overloaded_total", "Requests that the gateway refused because of a limit, before anything ran. The reason is max_concurrent, max_body_memory, slow_body, or breaker.", "route", "reason"),
 		bodyBytes: register.NewGauge(prometheus.GaugeOpts{
 			Name: "onced_gateway_body_bytes", Help: "Memory that the gateway uses for the bodies of requests and responses.",
 		}),

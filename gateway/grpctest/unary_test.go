@@ -246,12 +246,29 @@ func TestTimeoutOfRoute(t *testing.T) {
 		<-ctx.Done()
 		return "", ctx.Err()
 	}}
-	gw := start(t, s.start(t), gateway.Route{Timeout: "100ms"})
+	gw := start(t, s.start(t), gateway.Route{Timeout: "100ms", ProbeAfter: "0s"})
 	r := gw.charge()
 	for r.get("onced-code") == string(onced.CodeUpstreamUnavailable) { // on a busy machine, even connecting can take that long
 		r = gw.charge()
 	}
 	r.expect(codes.Unknown, onced.CodeOutcomeUnknown)
+}
+
+func TestLateResponse(t *testing.T) {
+	finish := make(chan struct{})
+	s := &service{charge: func(context.Context, int32) (string, error) {
+		<-finish
+		return "receipt", nil
+	}}
+	gw := start(t, s.start(t), gateway.Route{Timeout: "100ms", ProbeAfter: "1m", Wait: "30s"})
+	r := gw.charge()
+	for r.get("onced-code") == string(onced.CodeUpstreamUnavailable) {
+		r = gw.charge()
+	}
+	close(finish)
+	r.expect(codes.Unavailable, onced.CodeOutcomeUnknown)
+	gw.charge().expectValue("receipt", true)
+	s.expectRuns(t, 1)
 }
 
 // TestRetryPolicy verifies that a client's policy repeats a call only for the advice same_key.

@@ -100,7 +100,7 @@ type Route struct {
 	Contract string `yaml:"contract"`
 	// How long a key stays reserved if its gateway fails, from 100 ms to 24 hours. Default: `30s`.
 	Lease Duration `yaml:"lease"`
-	// How long the operation can take before its outcome is unknown, up to 24 hours. Default: `30s`.
+	// How long the operation can take before its client gets `504`, up to 24 hours. Default: `30s`.
 	Timeout Duration `yaml:"timeout"`
 	// How long a response is replayed, from 1 second to 400 days. A change affects only new keys.
 	// The retention must exceed the period in which your clients retry, because a
@@ -109,7 +109,7 @@ type Route struct {
 	// How long after the retention a retry fails with `key_expired` instead of running again, up to 400 days.
 	// Default: `0s`.
 	Tombstone Duration `yaml:"tombstone"`
-	// How long a duplicate waits for the running request, or a new key for its guard, up to 60 seconds. If it is not set,
+	// How long a duplicate waits for the running request or its lookup, or a new key for its guard, up to 60 seconds. If it is not set,
 	// a browser that submits a [form](forms.md) waits 10 seconds. Default: `0s`.
 	Wait Duration `yaml:"wait"`
 	// What follows an [unknown outcome](lookups.md): `hold` keeps the key until an operator settles it, `lookup` asks your
@@ -119,7 +119,7 @@ type Route struct {
 	// /charges/{key}`. It implies `on_unknown: lookup`, and is refused with another policy. Default: none.
 	Probe string `yaml:"probe" now:"lookup"`
 	// How long your service [can keep working](lookups.md#the-time-limit) on a request after the gateway has given
-	// up. It applies to `lookup` and to `pays`. Default: the same as `timeout`.
+	// up. With `hold`, it is also the wait for a [late response](gateway.md#late-responses). Default: the same as `timeout`.
 	ProbeAfter Duration `yaml:"probe_after" now:"lookup_after"`
 	// The statuses whose responses are [stored](gateway.md#outcomes). A code overrides its class. The classes exclude 307,
 	// 308, and 408. Default: `[2xx, 3xx, 4xx]`.
@@ -163,6 +163,9 @@ type Route struct {
 	// Makes the route a [payment](#payments), so that the gateway asks your service about the order before each attempt.
 	// Default: none.
 	Pays *Pays `yaml:"pays"`
+	// Whether the [circuit breaker](gateway.md#when-your-service-fails) refuses new keys while your service fails. Default: on,
+	// except with `account: single` or `on_unknown: retry`.
+	Breaker *bool `yaml:"breaker"`
 }
 
 // Fingerprint determines which parts of two requests are compared.

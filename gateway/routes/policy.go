@@ -45,6 +45,7 @@ type Policy struct {
 	Lease            time.Duration
 	Timeout          time.Duration
 	ProbeAfter       time.Duration // how long the upstream may work on a request after Timeout
+	Listens          time.Duration // how long the gateway waits for a late response after Timeout
 	Retention        time.Duration
 	Tombstone        time.Duration
 	Wait             time.Duration
@@ -55,6 +56,7 @@ type Policy struct {
 	MaxResponse      int64
 	MaxConcurrent    int64
 	IgnoresBody      bool // the fingerprint does not include the body, or only some of its fields
+	HasBreaker       bool
 	ReuseConnections bool
 	OmitsResponse    bool // only the status of a response is stored
 	Observes         bool // mode: observe
@@ -82,6 +84,21 @@ type Policy struct {
 
 // Protected reports whether the route protects requests. It returns false for a nil Policy.
 func (p *Policy) Protected() bool { return p != nil && p.key != keyOff }
+
+// AttemptTime returns the time after which the gateway disconnects from the upstream.
+func (p *Policy) AttemptTime() time.Duration { return p.Timeout + p.Listens }
+
+// prepareForOutages sets how the route avoids unknown outcomes that would block its keys. The account must be set.
+func (p *Policy) prepareForOutages(breaker *bool) {
+	blocksKeys := p.Enforces() && p.OnLapse == onced.Hold
+	p.HasBreaker = blocksKeys && !p.account.Single() // There, one caller could stop everyone.
+	if breaker != nil {
+		p.HasBreaker = *breaker
+	}
+	if blocksKeys && !p.CanProbe() && !p.HasPays() { // Listening would only delay a lookup.
+		p.Listens = min(p.ProbeAfter, maxTimeout-p.Timeout)
+	}
+}
 
 // Replays reports whether a replay includes an end-to-end header.
 func (p *Policy) Replays(header string) bool { return !neverReplayed[header] || p.keepHeaders[header] }

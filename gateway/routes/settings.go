@@ -141,6 +141,7 @@ func (s *Settings) addRoute(r Route, secret []byte) error {
 		p.Service = p.services[0]
 	}
 	p.account = s.Account
+	p.prepareForOutages(r.Breaker)
 	s.Policies = append(s.Policies, p)
 	return nil
 }

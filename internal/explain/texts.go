@@ -102,7 +102,7 @@ var explanations = map[onced.Code]explanation{
 		"Only the same key. With another key, the operation could run twice.",
 	},
 	onced.CodeUpstreamUnavailable: {
-		"The gateway cannot reach the service that runs the operation, for example because the service is restarting. Nothing was started. onced itself is working.",
+		"The service that runs the operation cannot be reached, keeps failing, or is too far behind. Nothing was started. onced itself is working.",
 		"Yes. Wait for the time in Retry-After.",
 		sameKey,
 	},

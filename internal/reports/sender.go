@@ -58,6 +58,9 @@ func (s *Sender) Send(ctx context.Context) {
 		}
 	}
 	totals := s.Totals()
+	if len(totals.Warnings) > 0 {
+		s.report(ctx, onced.Report{Warnings: totals.Warnings})
+	}
 	counts := map[counter]uint64{}
 	for _, o := range totals.Observed {
 		counts[counter{o.Route, o.Result}] = o.Count

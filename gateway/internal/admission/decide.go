@@ -18,6 +18,10 @@ type Result struct {
 	NoSlot   bool           // the route is full, so there was no reserve
 	Order    *lookup.Answer // nil unless the order was looked up
 	Blockers Blockers
+
+	// CanLookUp means that a later lookup may settle the key. After ProofIn, that includes one that does not find the operation.
+	CanLookUp bool
+	ProofIn   time.Duration
 }
 
 // Blockers is what the lookups have done to the unknown operations that block a request.
@@ -88,6 +92,13 @@ func decide(r Result, p progress) (action, time.Duration) {
 		if r.Order != nil {
 			return pause, advised
 		}
+		if !r.CanLookUp || r.ProofIn > p.left {
+			break
+		}
+		if r.ProofIn > 0 {
+			return pause, min(advised, r.ProofIn)
+		}
+		return pause, advised
 	}
 	return finish, 0
 }

@@ -54,6 +54,12 @@ func TestDecide(t *testing.T) {
 		{"a blocker for an operator", Result{Err: refusal(onced.CodeGuardUnknown, onced.RetryStop), Blockers: StillUnknown}, waits, finish, 0},
 
 		{"an unknown payment", Result{Err: unknown, Order: order}, waits, pause, advised},
+		{"a lookup that can soon prove it", Result{Err: unknown, CanLookUp: true, ProofIn: time.Second}, waits, pause, time.Second},
+		{"a lookup that may find it before", Result{Err: unknown, CanLookUp: true, ProofIn: 20 * time.Second}, waits, pause, advised},
+		{"a proof after the wait", Result{Err: unknown, CanLookUp: true, ProofIn: time.Minute}, waits, finish, 0},
+		{"a failed lookup", Result{Err: unknown, CanLookUp: true, ProofIn: -time.Second}, waits, pause, advised},
+		{"a lookup without wait", Result{Err: unknown, CanLookUp: true}, hurries, finish, 0},
+		{"the breaker", Result{Err: refusal(onced.CodeUpstreamUnavailable, "")}, waits, finish, 0},
 		{"an unknown key without a lookup", Result{Err: unknown}, waits, finish, 0},
 	} {
 		if got, pause := decide(c.result, c.progress); got != c.want || pause != c.pause {

@@ -1,0 +1,112 @@
+package breaker
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced/lab/testenv"
+)
+
+// play runs a script and returns which of the accounts a, b, c, and z are stopped. A word is a pause such as 5s, or an attempt:
+// its account, and + for a success, - for a failure, 0 for a neutral end, or ~ if it keeps running. ! lets the oldest running
+// attempt succeed, and ? gives it a neutral end.
+func play(b *Breaker, script string) (stopped string) {
+	var running []*Attempt
+	for word := range strings.FieldsSeq(script) {
+		if pause, err := time.ParseDuration(word); err == nil {
+			time.Sleep(pause)
+			continue
+		}
+		if result, ok := map[string]Result{"!": Succeeded, "?": Neutral}[word]; ok {
+			running[0].End(result)
+			running = running[1:]
+			continue
+		}
+		a := b.Attempt(word[:1], 40*time.Second)
+		a.Start()
+		if word[1] == '~' {
+			running = append(running, a)
+		} else {
+			a.End(map[byte]Result{'+': Succeeded, '-': Failed}[word[1]])
+		}
+	}
+	for _, account := range []string{"a", "b", "c", "z"} {
+		if b.Attempt(account, 40*time.Second).Stopped() != "" {
+			stopped += account
+		}
+	}
+	return stopped
+}
+
+func times(n int, words string) string { return strings.Repeat(" "+words+" ", n) }
+
+func TestWhoIsStopped(t *testing.T) {
+	nine, quick, thirty := times(3, "a- b- c-"), times(10, "a+"), times(10, "a~ b~ c~")
+	for _, c := range []struct{ name, script, want string }{
+		{"nine failures", nine, ""},
+		{"ten failures", nine + "a-", "abcz"},
+		{"a 4xx between them", nine + "a0 a-", "abcz"},
+		{"a success between them", nine + "a+ a-", ""},
+		{"a running attempt between them", nine + "a~ a-", ""},
+		{"an older success", "z~" + nine + "a- !", "abcz"},
+		{"a newer success", nine + "a- z+", ""},
+		{"a long silence", nine + "a- 10m", ""},
+		{"a failure after it", nine + "a- 10m a-", "abcz"},
+
+		{"one account", times(10, "a-"), "a"},
+		{"two accounts", times(5, "a- b-"), "ab"},
+		{"a bystander", times(9, "a-") + "b-", "a"},
+		{"the success of another account", times(10, "a-") + "b+", "a"},
+		{"its own success", times(10, "a-") + "a+", ""},
+
+		{"a backlog", quick + thirty + "10s", "abcz"},
+		{"a young backlog", quick + thirty + "9s", ""},
+		{"a small backlog", quick + thirty + "10s !", ""},
+		{"a backlog that was overtaken", quick + thirty + "10s z+", ""},
+		{"a backlog that the service can finish", times(3, quick) + thirty + "33s", ""},
+		{"but has not", times(3, quick) + thirty + "34s", "abcz"},
+		{"slow declines", quick + thirty + thirty + "11s" + times(30, "?"), ""},
+		{"quick declines", quick + thirty + "11s" + times(30, "a0"), "abcz"},
+		{"the backlog of one account", quick + times(30, "a~") + "b~ 10s c~", "a"},
+		{"a burst on a slow route", thirty + "39s", ""},
+		{"a route that was quick long ago", quick + "1h" + thirty + "39s", ""},
+		{"a hang on a slow route", thirty + "40s", "abcz"},
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			if got := play(new(Breaker), c.script); got != c.want {
+				t.Errorf("%s: stopped %q, want %q", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestAFailingAccountCannotTakeAllTrials(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var b Breaker
+		play(&b, times(3, "a- b- c-")+"a-")
+		var trials []string
+		for second := range 20 {
+			for _, account := range []string{"a", "b"} {
+				if b.Attempt(account, time.Minute).TakeTrial() {
+					trials = append(trials, fmt.Sprint(account, second))
+				}
+			}
+			time.Sleep(time.Second)
+		}
+		if got := fmt.Sprint(trials); got != "[b5 a10 b15]" {
+			t.Errorf("the trials are %s", got)
+		}
+	})
+}
+
+func TestMemoryIsBounded(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var b Breaker
+		play(&b, times(2*maxFinished, "a+")+times(1000, "a- a0")+"1h"+times(10, "b-")+"1h b-")
+		if len(b.open) != maxFailures || len(b.stops) != 1 || len(b.pace.finished) != maxFinished {
+			t.Errorf("the breaker has %d attempts, %d stops, and %d successes", len(b.open), len(b.stops), len(b.pace.finished))
+		}
+	})
+}

@@ -1,0 +1,261 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// outage is a service in trouble behind one gateway with the default settings, in virtual time.
+type outage struct {
+	rate      int           // of new keys, per second
+	lasts     time.Duration // of the traffic
+	accounts  int           // 0 means 100
+	lookup    bool
+	noBreaker bool
+	retries   bool // a client retries after a 503, as Retry-After says
+
+	// serve returns how long the service takes, and its status. at is the time since the start.
+	serve func(at time.Duration, account string, random *rand.Rand) (time.Duration, int)
+}
+
+// damage is the result of an outage.
+type damage struct {
+	keys, succeeded int
+	unknown         int           // attempts
+	forOperator     int           // keys, when all is quiet
+	refused         int           // requests, apart from those of the account 0
+	lastFailure     time.Duration // when the last request was sent that got no 201
+}
+
+func (c outage) run(t *testing.T) (d damage) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var mu sync.Mutex
+		start, random, listener := time.Now(), rand.New(rand.NewPCG(1, 2)), memnet.Listen()
+		var charged sync.Map
+		service := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				if _, ok := charged.Load(r.FormValue("key")); !ok {
+					notExecuted(w, r)
+				}
+				return
+			}
+			mu.Lock()
+			takes, status := c.serve(time.Since(start), r.Header.Get("X-Account"), random)
+			mu.Unlock()
+			if status == http.StatusCreated {
+				if _, again := charged.Swap(r.Header.Get(onced.KeyHeader), true); again {
+					t.Error("a key was charged twice")
+				}
+			}
+			select {
+			case <-time.After(takes):
+				w.WriteHeader(status)
+			case <-r.Context().Done():
+			}
+		})}
+		go service.Serve(listener)
+		defer service.Close()
+
+		route, table := Route{Match: "POST /charge"}, newHookedKeeper()
+		if c.lookup {
+			route.OnUnknown, route.Probe = "probe", "GET /charges?key={key}"
+		}
+		if c.noBreaker {
+			route.Breaker = new(false)
+		}
+		g, err := New(Config{Upstream: "http://service", Tenant: "header:X-Account", Routes: []Route{route}}, Deps{
+			Keeper: table, Dial: listener.Dial, Logger: slog.New(slog.DiscardHandler),
+			Observe: func(e Event) {
+				mu.Lock()
+				defer mu.Unlock()
+				switch {
+				case e.Outcome == Executed:
+					d.succeeded++
+					return
+				case e.Outcome == Unknown:
+					d.unknown++
+				case e.Outcome == Refused && e.Request.Header.Get("X-Account") != "0":
+					d.refused++
+				}
+				if e.Request != nil {
+					d.lastFailure = max(d.lastFailure, time.Since(start)-e.Duration)
+				}
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer g.Drain(t.Context())
+
+		d.keys = c.rate * int(c.lasts.Seconds())
+		account := func(key int) string { return strconv.Itoa(key % cmp.Or(c.accounts, 100)) }
+		var clients sync.WaitGroup
+		for key := range d.keys {
+			clients.Go(func() { c.send(g, account(key), key) })
+			time.Sleep(time.Second / time.Duration(c.rate))
+		}
+		clients.Wait()
+		time.Sleep(2 * time.Minute)
+		for key := range d.keys {
+			if rec, _ := table.Get(t.Context(), onced.GetRequest{ID: onced.ID{Tenant: account(key), Key: onced.Key(strconv.Itoa(key))}}); rec.State == onced.StateUnknown {
+				d.forOperator++
+			}
+		}
+	})
+	t.Logf("%d keys: %d succeeded, %d unknown, %d for an operator; %d refusals; the last failure was at %s",
+		d.keys, d.succeeded, d.unknown, d.forOperator, d.refused, d.lastFailure)
+	return d
+}
+
+func (c outage) send(g *Gateway, account string, key int) {
+	for {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/charge", nil)
+		r.Header = http.Header{"X-Account": {account}, onced.KeyHeader: {strconv.Itoa(key)}}
+		g.ServeHTTP(w, r)
+		if !c.retries || w.Code != http.StatusServiceUnavailable {
+			return
+		}
+		seconds, _ := strconv.Atoi(w.Header().Get("Retry-After"))
+		time.Sleep(time.Duration(seconds) * time.Second)
+	}
+}
+
+const (
+	promptly    = 20 * time.Millisecond
+	serviceDown = 10 * time.Second // enough to show the breaker how much the service can do
+	serviceBack = serviceDown + time.Minute
+)
+
+// badMinute returns an outage in which a share of the requests gets 502 after a time.
+func badMinute(after time.Duration, share float64) outage {
+	return outage{rate: 100, lasts: serviceBack + 11*time.Second, serve: func(at time.Duration, _ string, r *rand.Rand) (time.Duration, int) {
+		if at >= serviceDown && at < serviceBack && r.Float64() < share {
+			return after, http.StatusBadGateway
+		}
+		return promptly, http.StatusCreated
+	}}
+}
+
+// overload returns a minute in which a service with a queue gets three times what it can do.
+func overload(rate int) outage {
+	var free time.Duration
+	return outage{rate: rate, lasts: time.Minute, serve: func(at time.Duration, _ string, r *rand.Rand) (time.Duration, int) {
+		free = max(free, at) + time.Duration((1.5+3*r.Float64())*float64(time.Second))/time.Duration(rate)
+		return free - at, http.StatusCreated
+	}}
+}
+
+// TestOutage checks the table in docs/gateway.md#when-your-service-fails. With ONCED_LONG, it also measures the column without
+// the breaker, and the rows that only document a limit.
+func TestOutage(t *testing.T) {
+	long := os.Getenv("ONCED_LONG") != ""
+	for _, c := range []struct {
+		name     string
+		after    time.Duration
+		share    float64
+		accounts int
+		lookup   bool
+		most     int // keys for an operator
+		quick    bool
+	}{
+		{"502", promptly, 1, 0, false, 30, true},
+		{"502 with a lookup", promptly, 1, 0, true, 0, true},
+		{"502 for one account", promptly, 1, 1, false, 30, false},
+		{"502 for two accounts", promptly, 1, 2, false, 30, false},
+		{"502 after a second", time.Second, 1, 0, false, 130, false},
+		{"half fails", promptly, 0.5, 0, false, 3100, false},
+		{"a hang", time.Hour, 1, 0, false, 1050, false},
+	} {
+		if !c.quick && !long {
+			continue
+		}
+		t.Run(c.name, func(t *testing.T) {
+			o := badMinute(c.after, c.share)
+			o.accounts, o.lookup = c.accounts, c.lookup
+			if d := o.run(t); d.forOperator > c.most || d.unknown < 10 || d.lastFailure >= serviceBack+10*time.Second {
+				t.Errorf("want at most %d keys for an operator, and no failure ten seconds after the outage", c.most)
+			}
+			o.noBreaker = true
+			if long && !c.lookup && o.run(t).forOperator < 2000 {
+				t.Error("the outage is harmless without the breaker")
+			}
+		})
+	}
+}
+
+func TestOverloadedService(t *testing.T) {
+	rates := []int{15}
+	if os.Getenv("ONCED_LONG") != "" {
+		rates = []int{6, 15, 30, 100}
+	}
+	for _, rate := range rates {
+		for _, variant := range []string{"plain", "lookup", "retries", "one account", "no breaker"} {
+			t.Run(fmt.Sprint(rate, " per second, ", variant), func(t *testing.T) {
+				o := overload(rate)
+				o.lookup, o.retries, o.noBreaker = variant == "lookup", variant == "retries", variant == "no breaker"
+				if variant == "one account" {
+					o.accounts = 1
+				}
+				switch d := o.run(t); {
+				case o.noBreaker:
+					if rate < 100 && d.unknown < d.keys/4 { // At 100, max_concurrent limits the queue.
+						t.Error("the overload is harmless without the breaker")
+					}
+				case d.unknown*100 >= d.succeeded:
+					t.Error("want under 1 percent unknown")
+				case d.succeeded < d.keys/3, o.retries && d.succeeded != d.keys:
+					t.Error("the service could have done more")
+				}
+			})
+		}
+	}
+}
+
+func TestBreakerLeavesAWorkingServiceAlone(t *testing.T) {
+	lasts := 30 * time.Second
+	if os.Getenv("ONCED_LONG") != "" {
+		lasts = 10 * time.Minute
+	}
+	for _, c := range []struct {
+		name        string
+		least, most time.Duration
+		errors      float64
+		badAccount  time.Duration // after which the account 0 gets 500
+	}{
+		{"random errors", promptly, promptly, 0.05, 0},
+		{"1 to 25 seconds", time.Second, 25 * time.Second, 0, 0},
+		{"one account fails", promptly, promptly, 0, promptly},
+		{"one account hangs", promptly, promptly, 0, time.Hour},
+		{"all at once", time.Second, 25 * time.Second, 0.05, promptly},
+		{"always 19 seconds", 19 * time.Second, 19 * time.Second, 0, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			o := outage{rate: 50, lasts: lasts, accounts: 4, serve: func(_ time.Duration, account string, r *rand.Rand) (time.Duration, int) {
+				switch {
+				case account == "0" && c.badAccount > 0:
+					return c.badAccount, http.StatusInternalServerError
+				case r.Float64() < c.errors:
+					return promptly, http.StatusInternalServerError
+				}
+				return c.least + time.Duration(r.Int64N(int64(c.most-c.least+1))), http.StatusCreated
+			}}
+			d := o.run(t)
+			if d.refused > 0 || c.badAccount == 0 && d.succeeded+d.unknown != d.keys {
+				t.Error("want no refusal")
+			}
+		})
+	}
+}
