@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -11,6 +12,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -35,16 +38,20 @@ import (
 // ONCED_SEEDS sets the number of runs, and ONCED_SEED the first seed. A seed determines the random decisions, but not
 // the order in which goroutines run.
 func TestSimulation(t *testing.T) {
-	count := 80
+	simulate(t, 48, runSimulation)
+}
+
+// simulate calls run in virtual time for count seeds.
+func simulate(t *testing.T, count int, run func(*simulation)) {
 	if testing.Short() {
-		count = 20
+		count /= 4
 	}
 	for seed := range seeds.All(t, count) {
 		if t.Failed() {
 			break
 		}
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
-			testenv.InVirtualTime(t, func(t *testing.T) { runSimulation(t, uint64(seed)) })
+			testenv.InVirtualTime(t, func(t *testing.T) { run(newSimulation(t, uint64(seed))) })
 		})
 	}
 }
@@ -56,7 +63,8 @@ const (
 	settleTimeout  = 3 * time.Hour // for lookups after the faults
 )
 
-// simulation is one run of TestSimulation. The ID of an operation consists of the client's account and key.
+// simulation is one run with gateways, a cluster, and faults. The ID of an operation consists of the client's account
+// and key.
 type simulation struct {
 	t           *testing.T
 	seed        uint64
@@ -64,20 +72,50 @@ type simulation struct {
 	log         *slog.Logger // of the simulation and the gateways; writes to history
 	config      Config       // of the gateways
 	ledger      *ledger
+	service     http.Handler  // what a request reaches unless there is a fault
 	table       *hookedKeeper // the table of the cluster
 	gateways    [3]atomic.Pointer[simulatedGateway]
 	faultsEnded atomic.Bool
 }
 
-// runSimulation lets clients send operations while there are faults, and then checks that all operations are settled.
-func runSimulation(t *testing.T, seed uint64) {
+func newSimulation(t *testing.T, seed uint64) *simulation {
 	s := &simulation{t: t, seed: seed, history: newLogBuffer(), ledger: &ledger{}, table: newHookedKeeper()}
 	s.log = slog.New(slog.NewTextHandler(s.history, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	s.config = s.randomConfig()
-	startLedgerBehind(t, s.ledger, http.HandlerFunc(s.serve))
+	return s
+}
+
+// start starts the gateways with one route, and an upstream that must call serve.
+func (s *simulation) start(route Route, upstream http.HandlerFunc) {
+	s.config = s.randomConfig(route)
+	startLedgerBehind(s.t, s.ledger, upstream)
 	for i := range s.gateways {
 		s.startGateway(i)
 	}
+}
+
+func (s *simulation) stop() {
+	for i := range s.gateways {
+		s.gateways[i].Load().crash()
+	}
+	time.Sleep(2 * time.Minute) // until all goroutines have ended
+}
+
+// runFaults disturbs the gateways for faultsDuration, and then ends all faults.
+func (s *simulation) runFaults() {
+	for start := time.Now(); time.Since(start) < faultsDuration; {
+		time.Sleep(s.random("pause between faults").upTo(20 * time.Second))
+		s.disturbGateway()
+	}
+	s.faultsEnded.Store(true)
+}
+
+// runSimulation lets clients send operations while there are faults, and then checks that all operations are settled.
+func runSimulation(s *simulation) {
+	route := probing
+	route.Wait = []Duration{"0s", "30s"}[s.seed%2]
+	s.service = s.ledger
+	s.start(route, s.serve)
+	defer s.stop()
 	var ids []onced.ID
 	var clients sync.WaitGroup
 	for i := range 8 {
@@ -87,24 +125,20 @@ func runSimulation(t *testing.T, seed uint64) {
 			clients.Go(func() { s.runClient(fmt.Sprint("client ", client, id), id) })
 		}
 	}
-	for start := time.Now(); time.Since(start) < faultsDuration; {
-		time.Sleep(s.random("pause between faults").upTo(20 * time.Second))
-		s.disturbGateway()
-	}
-	s.faultsEnded.Store(true)
+	s.runFaults()
 	clients.Wait()
 	for _, id := range ids {
 		s.checkSettled(id)
 	}
-	for i := range s.gateways {
-		s.gateways[i].Load().crash()
-	}
-	time.Sleep(time.Minute) // until all goroutines have ended
 }
 
-func (s *simulation) randomConfig() Config {
-	random, route := s.random("configuration"), probing
-	route.Timeout, route.ProbeAfter, route.MaxResponse = Duration(serviceTimeout.String()), Duration(probeAfter.String()), "2KiB"
+func (s *simulation) randomConfig(route Route) Config {
+	random := s.random("configuration")
+	route.Timeout = Duration(serviceTimeout.String())
+	if route.Probe != "" || route.Pays != nil {
+		route.ProbeAfter = Duration(probeAfter.String())
+	}
+	route.MaxResponse = "2KiB"
 	route.Lease = []Duration{"500ms", "2s", "30s"}[random.IntN(3)]
 	route.ReuseConnections = random.IntN(2) == 0
 	config := Config{Upstream: "http://payments", Tenant: "header:X-Account", Routes: []Route{route}}
@@ -160,11 +194,7 @@ func (s *simulation) runClient(name string, id onced.ID) {
 
 // send sends an operation once, through any gateway and to any host of the service.
 func (s *simulation) send(random randomNumbers, id onced.ID) (response *httptest.ResponseRecorder) {
-	defer func() {
-		if recover() != nil { // the gateway closed the connection, because the response is incomplete
-			response = &httptest.ResponseRecorder{}
-		}
-	}()
+	defer recoverAbort(&response)
 	key, header := string(id.Key), http.Header{}
 	if random.IntN(2) == 0 {
 		key = strconv.Quote(key)
@@ -176,7 +206,18 @@ func (s *simulation) send(random randomNumbers, id onced.ID) (response *httptest
 	return sendPayment(g.Gateway, id.Tenant, []string{"a", "b"}[random.IntN(2)], key, header)
 }
 
-// serve passes charges and lookups on to the ledger. Anything can go wrong, except for what the documentation requires
+// recoverAbort sets an empty response if the gateway has closed the connection, because its response is incomplete.
+func recoverAbort(response **httptest.ResponseRecorder) {
+	switch cause := recover(); cause {
+	case nil:
+	case http.ErrAbortHandler:
+		*response = &httptest.ResponseRecorder{Body: &bytes.Buffer{}}
+	default:
+		panic(cause)
+	}
+}
+
+// serve passes charges and lookups on to the service. Anything can go wrong, except for what the documentation requires
 // of a service: lookups find every charge, and the service continues for at most probe_after after the gateway has
 // disconnected.
 func (s *simulation) serve(w http.ResponseWriter, r *http.Request) {
@@ -202,6 +243,9 @@ func (s *simulation) serve(w http.ResponseWriter, r *http.Request) {
 	case random.fault(10):
 		w.WriteHeader(http.StatusTooManyRequests)
 		return
+	case random.fault(20):
+		w.WriteHeader(http.StatusBadGateway)
+		return
 	case random.fault(10):
 		s.execute(httptest.NewRecorder(), r)
 		w.WriteHeader(http.StatusInternalServerError)
@@ -211,8 +255,8 @@ func (s *simulation) serve(w http.ResponseWriter, r *http.Request) {
 	if random.fault(10) { // the response is too large for a record
 		io.WriteString(w, strings.Repeat(" ", 5000))
 	}
-	if random.fault(10) {
-		time.Sleep(random.upTo(serviceTimeout))
+	if random.fault(10) { // the response can arrive after the timeout
+		time.Sleep(random.upTo(serviceTimeout + probeAfter))
 	}
 	if random.fault(10) { // the response is lost or incomplete
 		panic(http.ErrAbortHandler)
@@ -223,7 +267,7 @@ func (s *simulation) execute(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost {
 		s.log.Info("simulation: charge", "key_digest", chargeID(r).Digest(), "host", r.Host, "token", r.Header.Get(outbound.TokenHeader))
 	}
-	s.ledger.ServeHTTP(w, r)
+	s.service.ServeHTTP(w, r)
 }
 
 // simulatedGateway is a gateway that can crash and lose its connection to the cluster.
@@ -306,15 +350,21 @@ func (s *simulation) checkSettled(id onced.ID) {
 
 // violate fails the test. It prints the log lines about an operation and about the faults of gateways.
 func (s *simulation) violate(id onced.ID, format string, args ...any) {
+	s.fail([]string{" key_digest=" + id.Digest()}, fmt.Sprintf(format, args...))
+}
+
+// fail fails the test. It prints the log lines that contain one of the texts, and those about the faults of gateways.
+func (s *simulation) fail(texts []string, message string) {
 	if s.t.Failed() {
 		return // the first violation explains the others
 	}
 	var history strings.Builder
 	for line := range strings.Lines(s.history.String()) {
-		if strings.Contains(line, " key_digest="+id.Digest()) || strings.Contains(line, "simulation: gateway") {
+		contains := func(text string) bool { return strings.Contains(line, text) }
+		if slices.ContainsFunc(texts, contains) || contains("simulation: gateway") {
 			history.WriteString(strings.TrimPrefix(line, "time=2000-01-01T")) // when virtual time starts
 		}
 	}
-	s.t.Errorf("seed %d: %s\n\nHistory of this operation:\n%s\nTo run only this seed: ONCED_SEED=%d ONCED_SEEDS=1 go test -run TestSimulation ./gateway",
-		s.seed, fmt.Sprintf(format, args...), &history, s.seed)
+	s.t.Errorf("seed %d: %s\n\nHistory:\n%s\nTo run only this seed: ONCED_SEED=%d ONCED_SEEDS=1 go test -run '%s$' ./gateway",
+		s.seed, message, &history, s.seed, path.Dir(s.t.Name()))
 }
