@@ -9,7 +9,8 @@
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
 //     the tenant, the key, and the fingerprint. With authorize, it first asks the service about the caller (authorize.go).
 //     A payment without a key gets an invented one, unless it can share the attempt of an equal request (keyless.go).
-//  3. admit takes one of the route's slots and reserves the key (admission.go). If the outcome of
+//  3. round asks the route's breaker (breaker.go), takes a slot, and reserves the key (admission.go). Package
+//     internal/admission decides whether a refused request waits for another round. If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
 //     also asks the service before a reservation counts (gap.go). If a token identifies the account,
 //     the gateway then looks for the key under other issuers (issuer.go).
@@ -17,7 +18,7 @@
 //     the client prefers an asynchronous response, it sends 202 (async.go).
 //  5. run sends the request to the upstream once and receives the response (run.go). finish records the
 //     outcome and sends the response to the client. stream does both for a response that is too large for a
-//     record, or an event stream (stream.go).
+//     record, or an event stream (stream.go). A route without a lookup also keeps a response after its timeout (late.go).
 //
 // A gRPC call takes the same path. The files grpc_*.go contain what differs: how its request is read, its outcome, and
 // the form of its responses.
