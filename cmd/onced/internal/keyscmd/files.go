@@ -60,7 +60,7 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 		case len(body) == 0:
 			return nil, fmt.Errorf("--body-file: %s is empty; for a response without a body, leave out the flag", c.BodyFile)
 		}
-		return body, checkJSON("--body-file", c.BodyFile, body, h)
+		return body, checkJSON("--body-file", c.BodyFile, c.sampleBody(body), h)
 	}
 	if path, ok := strings.CutPrefix(c.Body, "@"); ok {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
@@ -73,7 +73,7 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 	if strings.HasPrefix(c.Body, textfile.Mark) && coding.IsJSON(h) {
 		return nil, errors.New("--body: the text begins with a byte order mark, which clients cannot parse; for the content of a file, use --body-file")
 	}
-	return []byte(c.Body), checkJSON("--body", "the text, whose quotes a shell may have removed,", []byte(c.Body), h)
+	return []byte(c.Body), checkJSON("--body", "the text, whose quotes a shell may have removed,", c.sampleBody([]byte(c.Body)), h)
 }
 
 // checkJSON returns an error if the headers announce JSON, and the body is another text.

@@ -38,6 +38,9 @@ type keysResolve struct {
 	BodyFile string   `xor:"body" placeholder:"FILE" help:"Like --body, from a file. JSON is stored in UTF-8 without a byte order mark, and other content as it is."`
 	Result   *string  `placeholder:"JSON" help:"For a completed step, instead of a response: what its function would have returned, or null."`
 	Value    *string  `placeholder:"TEXT" help:"For a completed operation of the Redis port, instead of a response: the value that the application would have stored."`
+	reportFlags
+
+	responses map[onced.ID]*onced.Response // from the report
 }
 
 // manyKeys are the flags of keysResolve that cannot be used with a key.
@@ -59,7 +62,7 @@ func (*keysResolve) Help() string {
 
 // Run settles one record or many.
 func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
-	err := errors.Join(checkReason(c.Reason), checkScopeFlag(c.Scope), checkTenantFlags(parsed, c.AllTenants), c.checkEmptyFlags(parsed))
+	err := errors.Join(c.checkReport(), checkReason(c.Reason), checkScopeFlag(c.Scope), checkTenantFlags(parsed, c.AllTenants), c.checkEmptyFlags(parsed))
 	if err != nil {
 		return err
 	}
@@ -207,6 +210,9 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 		}
 		records = c.Since.leaveOutEarlier(a.Stderr, records)
 		records = c.leaveOutSteps(a, records)
+		if c.Report != "" {
+			return c.resolveReport(a, k, request, records)
+		}
 		if c.Outcome == "released" {
 			records = c.leaveOutRunning(a, records)
 		}
@@ -405,6 +411,7 @@ func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, r
 			defer func() { <-free }()
 			request := request
 			request.ID, request.Token = r.ID, r.Token
+			request.Response = cmp.Or(c.responses[r.ID], request.Response)
 			_, err := k.Resolve(ctx, request)
 			s.add(r, err, len(records))
 		})

@@ -1,0 +1,95 @@
+package keyscmd
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
+)
+
+// This file runs onced keys resolve --report. It reads the rows (reportrows.go), finds their records (reportmatch.go),
+// completes those, and lists the keys that did not run (remaining.go). It never releases a key.
+
+// reportFlags describe one file, so they do not come from the environment.
+type reportFlags struct {
+	Report    string   `group:"Report" env:"-" and:"report" placeholder:"FILE" help:"Complete the keys in this CSV or JSON Lines file. The response can contain {COLUMN}."`
+	Match     []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, {tenant}, or a label such as {order}."`
+	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
+	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that had no effect."`
+	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
+	Covers    string   `group:"Report" env:"-" and:"list" placeholder:"START,END" help:"Times between which the report is complete."`
+}
+
+// report is one run of the command.
+type report struct {
+	*keysResolve
+	app *cli.App
+
+	match, succeeded, failed columnValues
+
+	rows     []*reportRow
+	selected []onced.Record
+	named    map[onced.ID]bool // the records that a row may mean, unless that row has failed
+	routes   map[string]bool   // of the records that the successful rows name
+	happened []onced.Record
+	counts   map[string]int // of rows and keys, by their line in the summary
+}
+
+// maxExamples limits the responses and the problems that the command prints.
+const maxExamples = 10
+
+// checkReport checks the flags, and removes the list of an earlier run.
+func (c *keysResolve) checkReport() error {
+	if c.Match == nil && c.Failed == nil && c.Remaining == "" {
+		return nil
+	}
+	if c.Report == "" || c.Outcome != "completed" || c.Key != nil || c.From != "" || c.Value != nil {
+		return cli.Refuse(errors.New("a report needs --report FILE and --outcome completed, without KEY, --from, or --value"))
+	}
+	return c.removeOldList()
+}
+
+// resolveReport completes those of the selected records that have succeeded according to the report.
+func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.ResolveRequest, selected []onced.Record) error {
+	c.responses = map[onced.ID]*onced.Response{}
+	p := report{keysResolve: c, app: a, selected: selected,
+		named: map[onced.ID]bool{}, routes: map[string]bool{}, counts: map[string]int{}}
+	if err := p.readRows(request.Response); err != nil {
+		return cli.Refuse(fmt.Errorf("%s: %w", c.Report, err))
+	}
+	if err := p.findRecords(k); err != nil {
+		return err
+	}
+	remaining, err := p.remainingKeys(p.assignRows())
+	if err != nil {
+		return cli.Refuse(fmt.Errorf("--remaining: %w; nothing was changed", err))
+	}
+	ask := cli.ConfirmFlags{DryRun: c.DryRun, Yes: c.Yes}
+	if ok, err := ask.Confirm(a, &c.ClusterFlags, p.describe(), "complete the keys"); !ok {
+		return err
+	}
+	if err := c.settle(a.Ctx, a, k, request, p.happened); err != nil || c.Remaining == "" {
+		return err
+	}
+	return writeList(c.Remaining, remaining)
+}
+
+// describe names the keys that will be completed, and adds a sample of their responses and the counts.
+func (p *report) describe() string {
+	w := new(strings.Builder)
+	_ = (&recordList{w: w}).printOperations(p.happened, "") // A Builder does not fail.
+	fmt.Fprintln(w, "\nSample of the responses:")
+	for _, r := range p.happened[:min(len(p.happened), maxExamples)] {
+		response := p.responses[r.ID]
+		fmt.Fprintf(w, "  %s  %d  %.200s\n", cli.Printable(string(r.Key)), response.Status, cli.Printable(string(response.Body)))
+	}
+	fmt.Fprintln(w)
+	for _, line := range slices.Sorted(maps.Keys(p.counts)) {
+		fmt.Fprintf(w, "%7d  %s\n", p.counts[line], line)
+	}
+	return w.String()
+}

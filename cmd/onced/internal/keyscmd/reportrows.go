@@ -1,0 +1,165 @@
+package keyscmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/importer"
+	"github.com/onced/onced/internal/coding"
+)
+
+// This file decides what each row of a report says, and builds its response.
+
+// reportRow is a row whose operation has succeeded, or may have.
+type reportRow struct {
+	importer.ReportRow
+	id       string                    // the cells of --match
+	response *onced.Response           // nil unless it has succeeded
+	records  map[onced.ID]onced.Record // that it may mean
+}
+
+// columnValues contains the values of a repeated flag of the form COLUMN=VALUE.
+type columnValues map[string][]string
+
+func (v columnValues) columns() []string { return slices.Sorted(maps.Keys(v)) }
+
+// fits reports whether each column has one of its values.
+func (v columnValues) fits(row importer.ReportRow) bool {
+	for column, values := range v {
+		if !slices.Contains(values, row.Cells[column]) {
+			return false
+		}
+	}
+	return len(v) > 0
+}
+
+// cells returns what a row has in the columns, each in a line.
+func (v columnValues) cells(row importer.ReportRow) string {
+	var cells []string
+	for _, column := range v.columns() {
+		cells = append(cells, onced.LabelValue(row.Cells[column]))
+	}
+	return strings.Join(cells, "\n")
+}
+
+// readRows reads the report, and keeps the rows that have not failed.
+func (p *report) readRows(template *onced.Response) (err error) {
+	var columns []string
+	parse := func(flags []string) columnValues {
+		values := columnValues{}
+		for _, text := range flags {
+			column, value, ok := strings.Cut(text, "=")
+			if !ok {
+				err = fmt.Errorf("%q is not of the form COLUMN=VALUE", text)
+			}
+			columns = append(columns, column)
+			values[column] = append(values[column], value)
+		}
+		return values
+	}
+	p.match, p.failed = parse(p.Match), parse(p.Failed)
+	all := slices.Equal(p.Succeeded, []string{"all"})
+	if !all {
+		p.succeeded = parse(p.Succeeded)
+	}
+	if err != nil {
+		return err
+	}
+	_, _ = fillResponse(template, func(column string) string { // This only collects the columns.
+		columns = append(columns, column)
+		return ""
+	})
+	file, err := importer.OpenFile(p.app.Ctx, p.Report, p.app.Stdin)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	slices.Sort(columns)
+	rows, err := file.ReadReport(slices.Compact(columns))
+	if err != nil {
+		return err
+	}
+	for _, source := range rows {
+		row := &reportRow{ReportRow: source, id: p.match.cells(source), records: map[onced.ID]onced.Record{}}
+		succeeded, failed := p.succeeded.fits(source), p.failed.fits(source)
+		row.Margin = row.Margin && !succeeded
+		succeeded = succeeded || all
+		switch {
+		case row.Margin:
+		case succeeded && failed:
+			return fmt.Errorf("line %d fits both --succeeded and --failed", row.Line)
+		case failed:
+			p.counts["rows have failed"]++
+			continue
+		case succeeded:
+			p.counts["rows have succeeded"]++
+			row.response, err = fillResponse(template, func(column string) string { return row.Cells[column] })
+			if err != nil {
+				return fmt.Errorf("line %d: %w", row.Line, err)
+			}
+		default:
+			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", p.succeeded.cells(source))]++
+		}
+		p.rows = append(p.rows, row)
+	}
+	if p.counts["rows have succeeded"] == 0 {
+		return fmt.Errorf("no row fits --succeeded; %.300s", strings.Join(slices.Sorted(maps.Keys(p.counts)), "; "))
+	}
+	return nil
+}
+
+var (
+	placeholder         = regexp.MustCompile(`\{[^{}"\s][^{}"]*\}`)
+	stringOrPlaceholder = regexp.MustCompile(`"(\\.|[^"\\])*"|` + placeholder.String())
+)
+
+// fill replaces each {NAME} in a text.
+func fill(text string, value func(string) string) string {
+	return placeholder.ReplaceAllStringFunc(text, func(name string) string { return value(name[1 : len(name)-1]) })
+}
+
+// fillResponse returns the response for a row. In a JSON body, a cell is escaped inside of a string, and must be one
+// JSON value elsewhere.
+func fillResponse(template *onced.Response, cell func(string) string) (_ *onced.Response, err error) {
+	response, headers := *template, http.Header{}
+	response.Headers = slices.Clone(template.Headers)
+	for i, h := range template.Headers {
+		response.Headers[i].Value = fill(h.Value, cell)
+		headers.Add(h.Name, h.Value)
+	}
+	body := string(template.Body)
+	if !coding.IsJSON(headers) {
+		response.Body = []byte(fill(body, cell))
+		return &response, nil
+	}
+	response.Body = []byte(stringOrPlaceholder.ReplaceAllStringFunc(body, func(part string) string {
+		return fill(part, func(column string) string {
+			text := cell(column)
+			if part[0] == '"' {
+				quoted, _ := jsontext.AppendQuote(nil, text) // The reader has refused invalid UTF-8.
+				return string(quoted[1 : len(quoted)-1])
+			}
+			if !json.Valid([]byte(text)) {
+				err = fmt.Errorf("%.40q is not JSON; put %s in quotes, or set another Content-Type", text, part)
+			}
+			return text
+		})
+	}))
+	return &response, err
+}
+
+// sampleBody returns a body that is valid JSON if it will be once a report has filled it.
+func (c *keysResolve) sampleBody(body []byte) []byte {
+	if c.Report == "" {
+		return body
+	}
+	return placeholder.ReplaceAll(body, []byte("null"))
+}
