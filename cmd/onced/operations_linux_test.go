@@ -93,7 +93,8 @@ func (g *guide) settleKeys() {
 	settle("order-0", "completed", "completed")
 	settle("order-1", "released", "the key is free")
 	g.run(1, "onced keys resolve --all-tenants --route", "1 settled", "START", "1h", "10m", "1ms --yes")
-	g.run(1, list+" --all --output json", "")
+	g.command("onced keys resolve --report") // TestReportSettlesAnIncident runs it.
+	g.run(1, list, "", "--all-tenants", "--all-tenants --output json >keys.json")
 	g.run(1, "onced keys resolve --from", "1 settled", "keys.json", "keys.json --yes")
 	g.run(1, "onced keys get --tenant acme", "ch_1", "order-42", "order-0")
 }

@@ -86,8 +86,8 @@ func indexOf(names []string, column string) int {
 
 var (
 	startOfJSON = regexp.MustCompile(`^(\{|\[\s*(\{|$))`)
-	// marginText matches the totals and a comment, but not the order #1001 or the key total-1.
-	marginText = regexp.MustCompile(`(?i)^\s*((grand |sub)?totals?|sum|summe|gesamt|#|//)([ :]|$)`)
+	// marginText matches the totals and a comment, but not the order #1001 or the customer Total Fitness.
+	marginText = regexp.MustCompile(`(?i)^((grand |sub)?totals?|sum|summe|gesamt)(:| \(|$)|^(#|//) `)
 )
 
 // readCSV reads the rows below the header, and those above it.
@@ -152,15 +152,17 @@ func (r *reportReader) readJSON(line []byte) error {
 	return err
 }
 
-// addFields adds the requested fields of an object. Values other than strings stay JSON, so numbers keep their digits.
+// addFields adds the requested fields of an object. null is empty, and numbers keep all their digits.
 func (r *reportReader) addFields(cells map[string]string, prefix string, object []byte) {
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(object, &fields) // Other values have no fields.
 	for name, value := range fields {
 		name = prefix + name
 		if slices.Contains(r.columns, name) {
-			text := string(value)
-			_ = json.Unmarshal(value, &text)
+			var text string
+			if json.Unmarshal(value, &text) != nil {
+				text = string(value)
+			}
 			cells[name] = text
 		}
 		r.addFields(cells, name+".", value)

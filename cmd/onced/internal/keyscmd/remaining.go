@@ -52,12 +52,16 @@ func (p *report) remainingKeys(problems int) (remaining []onced.Record, _ error)
 // doubt returns why an operation may have happened although no row completes it, or "".
 func (p *report) doubt(r onced.Record, start, end onced.Instant) string {
 	limit := protect.MayRunUntil(r)
+	operation := r.ID
+	if r.Step != nil {
+		operation.Scope, operation.Key = r.Step.Scope, r.Step.Key
+	}
 	switch {
-	case p.named[r.ID]:
+	case p.named[r.ID], p.named[operation]:
 		return "a row that has not failed names them"
 	case p.ids(r, onced.LabelValue) == nil:
 		return "they lack a label of --match"
-	case !p.routes[r.Route]:
+	case !p.routes[r.Service+r.Route]:
 		return "no successful row belongs to their route"
 	case r.CreatedAt < start, r.Imported, r.GapQuietAt != 0, r.UnknownReason == stored.LostStep:
 		return "they may have run before the report begins"

@@ -17,7 +17,7 @@ import (
 // reportFlags describe one file, so they do not come from the environment.
 type reportFlags struct {
 	Report    string   `group:"Report" env:"-" and:"report" placeholder:"FILE" help:"Complete the keys in this CSV or JSON Lines file. The response can contain {COLUMN}."`
-	Match     []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, {tenant}, or a label such as {order}."`
+	Match     []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
 	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that had no effect."`
 	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
@@ -32,11 +32,20 @@ type report struct {
 	match, succeeded, failed columnValues
 
 	rows     []*reportRow
+	byID     map[string][]*reportRow // in lowercase
 	selected []onced.Record
 	named    map[onced.ID]bool // the records that a row may mean, unless that row has failed
-	routes   map[string]bool   // of the records that the successful rows name
+	routes   map[string]bool   // the service and the route of the records that the successful rows name
 	happened []onced.Record
 	counts   map[string]int // of rows and keys, by their line in the summary
+}
+
+func (c *keysResolve) newReport(a *cli.App, selected []onced.Record) *report {
+	c.responses = map[onced.ID]*onced.Response{}
+	return &report{
+		keysResolve: c, app: a, selected: selected,
+		byID: map[string][]*reportRow{}, named: map[onced.ID]bool{}, routes: map[string]bool{}, counts: map[string]int{},
+	}
 }
 
 // maxExamples limits the responses and the problems that the command prints.
@@ -55,9 +64,7 @@ func (c *keysResolve) checkReport() error {
 
 // resolveReport completes those of the selected records that have succeeded according to the report.
 func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.ResolveRequest, selected []onced.Record) error {
-	c.responses = map[onced.ID]*onced.Response{}
-	p := report{keysResolve: c, app: a, selected: selected,
-		named: map[onced.ID]bool{}, routes: map[string]bool{}, counts: map[string]int{}}
+	p := c.newReport(a, selected)
 	if err := p.readRows(request.Response); err != nil {
 		return cli.Refuse(fmt.Errorf("%s: %w", c.Report, err))
 	}

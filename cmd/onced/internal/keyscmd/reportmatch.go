@@ -19,11 +19,6 @@ import (
 
 // findRecords compares the rows with all records, because a row can belong to a key that is completed or not selected.
 func (p *report) findRecords(k cli.KeyClient) error {
-	byID := map[string][]*reportRow{}
-	for _, row := range p.rows {
-		id := strings.ToLower(row.id)
-		byID[id] = append(byID[id], row)
-	}
 	bar, read := progress.New(p.app.Stderr), 0
 	bar.Begin("comparing", "keys")
 	defer bar.Finish()
@@ -33,19 +28,24 @@ func (p *report) findRecords(k cli.KeyClient) error {
 		if err != nil {
 			return err
 		}
-		for _, r := range page.Records {
-			for _, id := range append(p.ids(r, onced.LabelValue), p.ids(r, asNumber)...) {
-				for _, row := range byID[strings.ToLower(id)] {
-					row.records[r.ID] = r
-					p.named[r.ID] = true
-				}
-			}
-		}
+		p.compare(page.Records)
 		request.Cursor = page.NextCursor
 		read += len(page.Records)
 		bar.Show(0, progress.Thousands(read)+" keys") // The total is not known.
 	}
 	return nil
+}
+
+// compare adds records to the rows that may mean them, even in another letter case or as a number.
+func (p *report) compare(records []onced.Record) {
+	for _, r := range records {
+		for _, id := range append(p.ids(r, onced.LabelValue), p.ids(r, asNumber)...) {
+			for _, row := range p.byID[strings.ToLower(id)] {
+				row.records[r.ID] = r
+				p.named[r.ID] = true
+			}
+		}
+	}
 }
 
 // ids returns what the row of a record can have in the columns of --match, if spell is applied to each cell. It returns
@@ -128,8 +128,9 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 		return ""
 	}
 	for _, r := range row.records {
-		p.routes[r.Route] = true
+		p.routes[r.Service+r.Route] = true
 		if !selected[r.Token] {
+			p.counts["keys of successful rows are not selected, and stay "+r.State.String()]++
 			continue
 		}
 		for _, other := range row.records {

@@ -109,6 +109,8 @@ func (p *report) readRows(template *onced.Response) (err error) {
 			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", p.succeeded.cells(source))]++
 		}
 		p.rows = append(p.rows, row)
+		id := strings.ToLower(row.id)
+		p.byID[id] = append(p.byID[id], row)
 	}
 	if p.counts["rows have succeeded"] == 0 {
 		return fmt.Errorf("no row fits --succeeded; %.300s", strings.Join(slices.Sorted(maps.Keys(p.counts)), "; "))

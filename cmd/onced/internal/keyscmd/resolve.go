@@ -57,7 +57,9 @@ type manyKeys struct {
 
 // Help returns the details for --help.
 func (*keysResolve) Help() string {
-	return "The exit code is 1 if a record could not be settled. The command is safe to repeat."
+	return "The exit code is 1 if a record could not be settled. The command is safe to repeat.\n\n" +
+		"--from takes up to 100,000 keys and 64 MiB. You can delete lines from its file.\n\n" +
+		"Repeat --match, --succeeded, or --failed for more columns, which must all fit, and the last two for more values."
 }
 
 // Run settles one record or many.

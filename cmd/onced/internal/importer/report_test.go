@@ -1,0 +1,44 @@
+package importer
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestReadReport(t *testing.T) {
+	for text, want := range map[string]string{
+		"\ufeffPayments\r\nShop;acme\r\n\r\nID;Sum;A.B\r\n#1;1,50;x\r\n;;\r\nTotal;1,50\r\n": "[#1=x]",
+		"sep=|\nid|note|a.b\n1|\"two\nlines\"| x \nid|note|a.b\n2|Zo\xeb|y":                  "[1=x 2=y]",
+		"name,id,a.b\nTotal Fitness,1,x\n":                                                   "[1=x]",
+		`{"id":12345678901234567891,"a":{"b":"x"}}` + "\n\n" + `{"id":null}`:                 "[12345678901234567891=x =]",
+
+		"":                      "no header",
+		"id,other\n1,x":         `no header with the columns ["a.b"]`,
+		"id,a.b,ID\n1,x,2":      "two columns",
+		"id,a.b\n1,x\n#2":       "line 3 does not have",
+		"id,a.b\n1,\"x\n2,y":    "not closed",
+		"id,a.b\n1.23457E+17,x": "a spreadsheet has changed",
+		"id,a.b\nZo\xeb,x":      "not UTF-8",
+		"PK\x03\x04":            "save it as CSV",
+		`[{"id":1}]`:            "JSON array",
+		`{"id":1,"id":2}`:       "not valid JSON",
+		`{"id":1}`:              `no line has the fields ["a.b"]`,
+	} {
+		file, err := OpenFile(t.Context(), "-", strings.NewReader(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		rows, err := file.ReadReport([]string{"id", "a.b"})
+		file.Close()
+		var cells []string
+		for _, row := range rows {
+			if !row.Margin {
+				cells = append(cells, row.Cells["id"]+"="+row.Cells["a.b"])
+			}
+		}
+		if got := fmt.Sprint(cells, err); !strings.Contains(got, want) {
+			t.Errorf("%q: got %s, want %s", text, got, want)
+		}
+	}
+}

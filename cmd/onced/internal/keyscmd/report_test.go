@@ -1,0 +1,140 @@
+package keyscmd
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/derived"
+)
+
+// TestReportDecisions has two unknown keys, 7 and b, for the orders A and B. Each case changes b, the flags, or the
+// rows. A result has the completed keys and then the remaining ones.
+func TestReportDecisions(t *testing.T) {
+	type (
+		flags  = *keysResolve
+		record = *onced.Record
+	)
+	noon := onced.InstantOf(time.Date(2020, 1, 31, 12, 0, 0, 0, time.UTC))
+	unknown := func(token onced.Token, key onced.Key, order string) onced.Record {
+		return onced.Record{
+			ID: onced.ID{Tenant: "ann", Key: key}, Token: token, State: onced.StateUnknown, Route: "pay",
+			CreatedAt: noon, ReportedUnknownAt: noon, ProbeAfter: time.Minute,
+			Subject: &onced.Subject{Labels: map[string]string{"order": order}, Pays: onced.OrderGuard{Label: "order"}},
+		}
+	}
+	sameOrder := func(c flags, b record) {
+		c.Match, c.Route = []string{"ref={order}"}, "pay"
+		b.Subject.Labels["order"], b.State = "A", onced.StateCompleted
+	}
+	const listed, withheld, ambiguous = "[7] [b] <nil>", "[7] [] <nil>", "is ambiguous"
+	for _, test := range []struct {
+		name, rows, want string
+		change           func(c flags, b record)
+	}{
+		{"no row", "", listed, nil},
+		{"declines and totals", "7,no,1 7,paid,2 b,no,3 gone,no,4 Total,,", listed, nil},
+		{"pending", "7,paid,1 b,no,2 b,pending,3", withheld, nil},
+		{"repeated row", "7,paid,1 7,paid,1", listed, nil},
+		{"two charges", "7,paid,1 7,paid,2", "succeeded twice", nil},
+		{"no success", "7,captured,1", `no row fits --succeeded; rows with "captured"`, nil},
+		{"unmatched", "7,paid,1 x,paid,2", "ambiguous rows: 1", nil},
+		{"unmatched and pending", "7,paid,1 x,pending,2", "ambiguous rows: 1", nil},
+		{"no reference", "7,paid,1 ,paid,2", "ambiguous rows: 1", nil},
+		{"letter case", "B,paid,1", "spelled differently", nil},
+		{"unmatched without a list", "7,paid,1 x,paid,2", withheld, func(c flags, _ record) { c.Remaining = "" }},
+		{"all rows", "7,,1 Total,,", listed, func(c flags, _ record) { c.Succeeded = []string{"all"} }},
+		{"contradiction", "", "fits both", func(c flags, _ record) { c.Failed = []string{"id=1"} }},
+		{"lost zeros", "", ambiguous, func(_ flags, b record) { b.Key = "007" }},
+		{"lost digits", "1234567890123450,paid,1", "spelled", func(_ flags, b record) { b.Key = "1234567890123456" }},
+		{"two tenants", "", ambiguous, func(_ flags, b record) { b.Key, b.Tenant = "7", "bob" }},
+		{"two scopes", "", ambiguous, func(_ flags, b record) { b.Key, b.Scope = "7", "s" }},
+		{"tenant in the row", "ann:7,paid,1", "[7] [7]", func(c flags, b record) {
+			b.Key, b.Tenant, c.Match = "7", "bob", []string{"ref={tenant}:{key}"}
+		}},
+		{"plain ID", "e1,paid,1", "] [7] <nil>", func(_ flags, b record) { b.Key, b.Scope = derived.Key(`"e1"`), "body:/id" }},
+		{"completed", "b,paid,1", "[] [7]", func(_ flags, b record) { b.State = onced.StateCompleted }},
+		{"earlier payment", "A,paid,1", ambiguous, sameOrder},
+		{"earlier decline", "A,paid,1", withheld, func(c flags, b record) { sameOrder(c, b); b.Declined = true }},
+		{"paid by a job", "A,paid,1", ambiguous, func(c flags, b record) { sameOrder(c, b); b.Route = "job" }},
+		{"refund of the order", "A,paid,1", withheld, func(c flags, b record) {
+			sameOrder(c, b)
+			b.Route, b.Subject.Pays.Name = "refund", "refund"
+		}},
+		{"no order", "A,paid,1", withheld, func(c flags, b record) { c.Match, b.Subject = []string{"ref={order}"}, nil }},
+		{"erased", "A,paid,1", withheld, func(c flags, b record) { c.Match, b.ErasedAt = []string{"ref={order}"}, noon }},
+		{"step", "", withheld, func(_ flags, b record) { b.Step = &onced.Step{Key: "7"} }},
+		{"two routes", "", "several routes", func(_ flags, b record) { b.Route = "mail" }},
+		{"two services", "", withheld, func(_ flags, b record) { b.Service = "other" }},
+		{"earlier", "", withheld, func(_ flags, b record) { b.CreatedAt = noon.Add(-2 * time.Hour) }},
+		{"imported", "", withheld, func(_ flags, b record) { b.Imported = true }},
+		{"gap", "", withheld, func(_ flags, b record) { b.GapQuietAt = noon }},
+		{"later", "", withheld, func(_ flags, b record) { b.ProbeAfter = 61 * time.Minute }},
+		{"no time limit", "", withheld, func(_ flags, b record) { b.ProbeAfter = 0 }},
+		{"short stated limit", "", listed, func(c flags, b record) { b.ProbeAfter, c.OlderThan = 0, time.Minute }},
+		{"long stated limit", "", withheld, func(c flags, b record) { b.ProbeAfter, c.OlderThan = 0, 2*time.Hour }},
+		{"no zone", "", "zones", func(c flags, _ record) { c.Covers = "2020-01-31 11:00,2020-01-31 13:00" }},
+		{"old file", "", "saved before END", func(c flags, _ record) { _ = os.Chtimes(c.Report, noon.Time(), noon.Time()) }},
+	} {
+		c := &keysResolve{manyKeys: manyKeys{AllTenants: true}, reportFlags: reportFlags{
+			Report: writeFile(t, strings.ReplaceAll("ref,status,id "+cmp.Or(test.rows, "7,paid,1"), " ", "\n")),
+			Match:  []string{"ref={key}"}, Succeeded: []string{"status=paid"}, Failed: []string{"status=no"},
+			Remaining: "list", Covers: "2020-01-31 11:00 UTC, 2020-01-31 14:00+01",
+		}}
+		records := []onced.Record{unknown(1, "7", "A"), unknown(2, "b", "B")}
+		if test.change != nil {
+			test.change(c, &records[1])
+		}
+		if got := decide(t, c, records); !strings.Contains(got, test.want) {
+			t.Errorf("%s: got %s, want %s", test.name, got, test.want)
+		}
+	}
+}
+
+// decide describes what the command would do with the records.
+func decide(t *testing.T, c *keysResolve, records []onced.Record) string {
+	var stderr strings.Builder
+	p := c.newReport(&cli.App{Ctx: t.Context(), Stderr: &stderr}, nil)
+	for _, r := range records {
+		if c.selects(r, time.Now()) {
+			p.selected = append(p.selected, r)
+		}
+	}
+	if err := p.readRows(&onced.Response{Body: []byte("{id}")}); err != nil {
+		return err.Error()
+	}
+	p.compare(records)
+	remaining, err := p.remainingKeys(p.assignRows())
+	keys := func(records []onced.Record) (keys []onced.Key) {
+		for _, r := range records {
+			keys = append(keys, r.Key)
+		}
+		return keys
+	}
+	return fmt.Sprintln(keys(p.happened), keys(remaining), err, &stderr)
+}
+
+func TestFillResponse(t *testing.T) {
+	cells := map[string]string{"Full name": `"A" \ {n}`, "n": "12.50", "local": "12,50", "json": `{"a":1}`}
+	for _, test := range []struct{ kind, body, want string }{
+		{"application/json", `{"a":"to {Full name}","b":{"c":{n}},"d":{}}`, `{"a":"to \"A\" \\ {n}","b":{"c":12.50},"d":{}}`},
+		{"application/json", `{json}`, `{"a":1}`},
+		{"application/json", `[{local}]`, "error"},
+		{"text/plain", `"{Full name}" {local}`, `""A" \ {n}" 12,50`},
+	} {
+		headers := []onced.Header{{Name: "Location", Value: "/{n}"}, {Name: "Content-Type", Value: test.kind}}
+		response, err := fillResponse(&onced.Response{Headers: headers, Body: []byte(test.body)}, func(c string) string { return cells[c] })
+		got := string(response.Body)
+		if err != nil {
+			got = "error"
+		}
+		if got != test.want || response.Headers[0].Value != "/12.50" {
+			t.Errorf("%s: got %s with %v, want %s", test.body, got, response.Headers, test.want)
+		}
+	}
+}
