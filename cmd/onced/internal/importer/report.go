@@ -163,7 +163,7 @@ func (r *reportReader) addFields(cells map[string]string, prefix string, object 
 			if json.Unmarshal(value, &text) != nil {
 				text = string(value)
 			}
-			cells[name] = text
+			cells[name] = strings.TrimSpace(text)
 		}
 		r.addFields(cells, name+".", value)
 	}

@@ -94,7 +94,11 @@ func (p *report) describe() string {
 		response := p.responses[r.ID]
 		fmt.Fprintf(w, "  %s  %d  %.200s\n", cli.Printable(string(r.Key)), response.Status, cli.Printable(string(response.Body)))
 	}
-	fmt.Fprintln(w)
+	return w.String() + "\n" + p.summary()
+}
+
+func (p *report) summary() string {
+	w := new(strings.Builder)
 	for _, line := range slices.Sorted(maps.Keys(p.counts)) {
 		fmt.Fprintf(w, "%7d  %s\n", p.counts[line], line)
 	}

@@ -1,6 +1,7 @@
 package keyscmd
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -34,7 +35,7 @@ func (v columnValues) columns() []string { return slices.Sorted(maps.Keys(v)) }
 // fits reports whether each column has one of its values.
 func (v columnValues) fits(row importer.ReportRow) bool {
 	for column, values := range v {
-		if !slices.Contains(values, row.Cells[column]) {
+		if !slices.ContainsFunc(values, func(value string) bool { return strings.EqualFold(value, row.Cells[column]) }) {
 			return false
 		}
 	}
@@ -50,7 +51,7 @@ func (v columnValues) cells(row importer.ReportRow) string {
 	return strings.Join(cells, "\n")
 }
 
-// readRows reads the report, and keeps the rows that have not failed.
+// readRows reads the columns that the flags and the response name.
 func (p *report) readRows(template *onced.Response) (err error) {
 	var columns []string
 	parse := func(flags []string) columnValues {
@@ -66,15 +67,15 @@ func (p *report) readRows(template *onced.Response) (err error) {
 		return values
 	}
 	p.match, p.failed = parse(p.Match), parse(p.Failed)
-	all := slices.Equal(p.Succeeded, []string{"all"})
-	if !all {
+	if !slices.Equal(p.Succeeded, []string{"all"}) {
 		p.succeeded = parse(p.Succeeded)
 	}
 	if err != nil {
 		return err
 	}
+	var needed []string
 	_, _ = fillResponse(template, func(column string) string { // This only collects the columns.
-		columns = append(columns, column)
+		needed = append(needed, column)
 		return ""
 	})
 	file, err := importer.OpenFile(p.app.Ctx, p.Report, p.app.Stdin)
@@ -82,16 +83,22 @@ func (p *report) readRows(template *onced.Response) (err error) {
 		return err
 	}
 	defer file.Close()
+	columns = append(columns, needed...)
 	slices.Sort(columns)
 	rows, err := file.ReadReport(slices.Compact(columns))
 	if err != nil {
 		return err
 	}
+	return p.addRows(rows, template, needed)
+}
+
+// addRows keeps the rows that have not failed. needed has the columns of the template.
+func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, needed []string) (err error) {
 	for _, source := range rows {
 		row := &reportRow{ReportRow: source, id: p.match.cells(source), records: map[onced.ID]onced.Record{}}
 		succeeded, failed := p.succeeded.fits(source), p.failed.fits(source)
 		row.Margin = row.Margin && !succeeded
-		succeeded = succeeded || all
+		succeeded = succeeded || p.succeeded == nil // --succeeded all
 		switch {
 		case row.Margin:
 		case succeeded && failed:
@@ -99,6 +106,8 @@ func (p *report) readRows(template *onced.Response) (err error) {
 		case failed:
 			p.counts["rows have failed"]++
 			continue
+		case succeeded && slices.ContainsFunc(needed, func(column string) bool { return row.Cells[column] == "" }):
+			return fmt.Errorf("line %d lacks one of %q for its response", row.Line, needed)
 		case succeeded:
 			p.counts["rows have succeeded"]++
 			row.response, err = fillResponse(template, func(column string) string { return row.Cells[column] })
@@ -113,7 +122,7 @@ func (p *report) readRows(template *onced.Response) (err error) {
 		p.byID[id] = append(p.byID[id], row)
 	}
 	if p.counts["rows have succeeded"] == 0 {
-		return fmt.Errorf("no row fits --succeeded; %.300s", strings.Join(slices.Sorted(maps.Keys(p.counts)), "; "))
+		return fmt.Errorf("no row fits --succeeded; the file has these:\n%.300s", cmp.Or(p.summary(), "none"))
 	}
 	return nil
 }
