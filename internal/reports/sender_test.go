@@ -63,3 +63,17 @@ func TestSenderSendsEachCountOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestSenderPassesWarningsOn(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var gateway, node Store
+		_ = gateway.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: "breaker", Subject: "POST /charge"}}})
+		go (&Sender{To: &node, Totals: gateway.Totals}).Run(t.Context())
+		for _, want := range []string{"[{breaker POST /charge}]", "[]"} {
+			time.Sleep(30 * time.Second)
+			if got := fmt.Sprint(node.Recent().Warnings); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+	})
+}
