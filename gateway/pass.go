@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/protect"
 )
 
@@ -47,16 +48,22 @@ func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig
 func (g *Gateway) forward(w http.ResponseWriter, r *http.Request, cfg *activeConfig, proxy *httputil.ReverseProxy) {
 	g.Observe(Event{Request: r, Outcome: Passed})
 	w.Header()["Content-Type"] = nil // without this, net/http guesses a missing Content-Type
-	out := passWriter{ResponseWriter: w, rc: http.NewResponseController(w), onlyStatus: new(bool)}
+	out := passWriter{ResponseWriter: w, rc: http.NewResponseController(w), onlyStatus: new(bool), stream: new(streamSigns)}
 	if r.Body != nil && r.Body != http.NoBody {
 		out.body = &passBody{ReadCloser: r.Body, rc: out.rc, limit: max(minPassIdle, cfg.BodyTimeout), unlimited: grpcwire.Is(r.Header)}
+		out.body.stream = out.stream
+		out.stream.request.Store(grpcwire.Is(r.Header))
 		defer out.body.end()
 		// Without this, net/http discards the rest of an HTTP/1 body when the response begins, even if the
 		// upstream is still reading it.
 		out.rc.EnableFullDuplex()
 		r.Body = out.body
 	}
-	proxy.ServeHTTP(out, r)
+	if proxy == cfg.proxy {
+		g.serveUntilShutdown(out, r, proxy)
+	} else { // An observed request must finish, or its outcome would be unknown.
+		proxy.ServeHTTP(out, r)
+	}
 	delete(w.Header(), http.TrailerPrefix+protect.OutcomeHeader)
 }
 
@@ -137,8 +144,9 @@ func (g *Gateway) passFailed(w http.ResponseWriter, r *http.Request, cfg *active
 // stream begins only with the first message.
 type passBody struct {
 	io.ReadCloser
-	rc    *http.ResponseController
-	limit time.Duration
+	rc     *http.ResponseController
+	limit  time.Duration
+	stream *streamSigns
 
 	mu        sync.Mutex
 	unlimited bool
@@ -149,6 +157,9 @@ type passBody struct {
 func (b *passBody) Read(p []byte) (int, error) {
 	b.setDeadline(time.Now().Add(b.limit))
 	n, err := b.ReadCloser.Read(p)
+	if err != nil {
+		b.stream.request.Store(false)
+	}
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		b.setDeadline(time.Time{}) // the time that the upstream takes does not count
 	}
@@ -202,6 +213,7 @@ type passWriter struct {
 	// onlyStatus is set if the response is a gRPC status without a message. Clients miss the status unless the frame with
 	// the headers also ends the response, so it must not be flushed.
 	onlyStatus *bool
+	stream     *streamSigns
 }
 
 // WriteHeader implements http.ResponseWriter.
@@ -213,11 +225,16 @@ func (w passWriter) WriteHeader(status int) {
 		w.body.removeLimit()
 	}
 	*w.onlyStatus = w.Header()[grpcwire.StatusHeader] != nil && grpcwire.Is(w.Header())
+	w.stream.response.Store(coding.IsEventStream(w.Header()))
 	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
 func (w passWriter) Write(p []byte) (int, error) {
+	if grpcwire.Is(w.Header()) {
+		w.stream.message.Scan(p)
+		w.stream.response.Store(w.stream.message.Complete())
+	}
 	w.rc.SetWriteDeadline(time.Now().Add(passWriteTimeout))
 	defer w.rc.SetWriteDeadline(time.Time{}) // the upstream can pause for any length of time
 	return w.ResponseWriter.Write(p)

@@ -30,7 +30,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 func TestResponseBeginsDuringRead(t *testing.T) {
 	for round := range 1000 {
 		w := &lastDeadline{}
-		body := &passBody{rc: http.NewResponseController(w), limit: minPassIdle}
+		body := &passBody{rc: http.NewResponseController(w), limit: minPassIdle, stream: new(streamSigns)}
 		var responded atomic.Bool
 		var response sync.WaitGroup
 		body.ReadCloser = io.NopCloser(readerFunc(func([]byte) (int, error) {
