@@ -21,7 +21,8 @@ x-node: &node
   <<: *onced
   command: [serve, --config, /etc/onced/onced.yaml]
   restart: unless-stopped
-  depends_on: {secret: {condition: service_completed_successfully}}
+  # Compose stops the nodes before the service that they depend on, so their running requests finish.
+  depends_on: {secret: {condition: service_completed_successfully}, provider: {condition: service_started}}
   # Lets a gateway reach a service on the host. Only Docker Desktop defines this name by itself.
   extra_hosts: ["host.docker.internal:host-gateway"]
   # shutdown_delay (8 s behind a load balancer), the longest route timeout, and 10 s to hand over leadership.

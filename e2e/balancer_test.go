@@ -119,7 +119,8 @@ func (s subnet) startHAProxy(t *testing.T, config string) *balancer {
 		}
 	}
 	config = strings.NewReplacer("bind :8080", "bind "+b.gateway, "bind :8480", "bind "+b.api, "10.0.0.", "127.0.0.1",
-		":8080", s.gatewayPort, ":8480", s.apiPort, "port 8480", "port "+s.apiPort[1:], "port 8482", "port "+s.apiPort[1:]).Replace(config)
+		":8080", s.gatewayPort, ":8480", s.apiPort, "port 8480", "port "+s.apiPort[1:], "port 8482", "port "+s.apiPort[1:],
+		"port 8080", "port "+s.gatewayPort[1:]).Replace(config)
 	b.start("global\n\tmaxconn 200\n\tstats socket "+b.dir+"/stats\n"+config, "haproxy", "-db", "-f", b.dir+"/lb.conf")
 	return b
 }

@@ -36,6 +36,9 @@ func TestOperationsGuide(t *testing.T) {
 	g.moveNode()
 	g.changeRoute()
 	g.command(sampleRequest) // TestProductionChecklist runs it.
+	for _, step := range []string{"stop", "restart", "start"} {
+		g.command("sudo systemctl " + step) // TestRestartGunicorn in e2e takes these steps.
+	}
 	g.checkCoverage()
 }
 

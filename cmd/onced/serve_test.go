@@ -56,6 +56,9 @@ type upstream struct {
 func newUpstream(t *testing.T) *upstream {
 	u := &upstream{arrived: make(chan struct{}, 100), release: make(chan struct{})}
 	u.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/health" { // HAProxy's checks would fill the channel.
+			return
+		}
 		u.hits.Add(1)
 		u.arrived <- struct{}{}
 		<-u.release

@@ -143,7 +143,7 @@ func (f *composeFile) complete(repo fs.FS, s *service) (err error) {
 		if f.Services[name] == nil {
 			return fmt.Errorf("depends on %s, which is not a service", name)
 		}
-		if dependency.Condition != "service_completed_successfully" {
+		if dependency.Condition != "service_completed_successfully" && dependency.Condition != "service_started" {
 			return fmt.Errorf("unsupported condition %q", dependency.Condition)
 		}
 	}

@@ -103,9 +103,12 @@ func (p *project) start(name string) error {
 		return nil
 	}
 	p.processes[name] = nil
-	for dependency := range p.Services[name].DependsOn {
+	for dependency, until := range p.Services[name].DependsOn {
 		if err := p.start(dependency); err != nil {
 			return err
+		}
+		if until.Condition == "service_started" {
+			continue
 		}
 		if err := waitSuccess(p.processes[dependency]); err != nil {
 			return fmt.Errorf("%s, on which %s depends: %w", dependency, name, err)
