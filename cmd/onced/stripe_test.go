@@ -14,7 +14,7 @@ import (
 )
 
 // TestStripeRecipe runs the service of docs/recipes.md with Stripe's library against a mock. It changes only the addresses,
-// and the time limits of the processes that it interrupts. The scenarios are in test/stripe.mjs.
+// the wait, and the time limits of the processes that it interrupts. The scenarios are in test/stripe.mjs.
 func TestStripeRecipe(t *testing.T) {
 	testenv.NodeModules(t, "express", "pg", "stripe")
 	t.Parallel()
@@ -28,6 +28,7 @@ func TestStripeRecipe(t *testing.T) {
 	for name, text := range map[string]string{
 		"server.mjs": editExample(t, block("js"),
 			"STRIPE_KEY, {", "STRIPE_KEY, { protocol: 'http', host: '127.0.0.1', port: process.env.MOCK_PORT, telemetry: false,",
+			"wait: '30s'", "wait: '100ms'",
 			"  pays:", "  ...JSON.parse(process.env.OPTIONS),\n  pays:",
 			"app.listen(process.env.PORT || 3000)", "process.on('disconnect', () => process.exit(1))\n"+
 				"const server = app.listen(0, '127.0.0.1', () => process.send(server.address().port))"),

@@ -11,7 +11,8 @@ gateway:
   account: header:X-Account         # set by the proxy or service that authenticates the client
   routes:
     - match: POST /messages         # a plain route
+      wait: 30s                     # a retry waits this long for a request that is still running
     - match: POST /charge
       timeout: 30s                  # for the whole operation
-      wait: 10s                     # a retry waits this long for a request that is still running
+      wait: 30s
       lookup: "GET /charges/{key}"  # asks the service whether a charge happened

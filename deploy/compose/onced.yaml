@@ -18,6 +18,7 @@ gateway:
   lookup_headers: {}   # If a gateway fails, the others settle its charges. All of them protect the same service.
   routes:
     - match: POST /messages   # a plain route
+      wait: 30s               # a retry waits this long for a request that is still running
     - match: POST /charge
       key: required
       lease: 5s      # If a node dies during a charge, the key becomes `unknown` after this time.

@@ -5,6 +5,7 @@ gateway:
   account: header:X-Account           # set by your authentication layer, never by the client
   routes:
     - match: POST /orders/{order}/pay
+      wait: 30s                       # a retry waits this long for a request that is still running
       pays:
         order: path:order
         lookup: GET /orders/{order}/payment

@@ -116,7 +116,7 @@ for (const [how, end] of Object.entries({
     await expect('pm_check', 202)
     end(stripe.intents[0])
     stripe.hooks['before cancel'] = () => stripe.finish(stripe.intents[0])
-    await expect('pm_visa', 'guard_in_progress')
+    assert.equal(await persist(randomUUID()), 'guard_already_done')
   })
 }
 
