@@ -32,9 +32,10 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 	default: // The answer itself changes rows, and the service needs a pause before the next question.
 		watched = nil
 	}
+	end := onced.Instant(k.wall()).Add(r.Wait)
 	err := k.repeatWhileRunning(ctx, watched, r.Wait, func() (running *onced.Record, err error) {
 		result, err = k.reserveOnce(ctx, r)
-		return k.awaited(r, err), err
+		return cmp.Or(k.awaited(r, err), k.awaitedLookup(r, err, end)), err
 	})
 	if result.Replayed {
 		k.replays.add(r.ID, onced.Instant(k.wall()))

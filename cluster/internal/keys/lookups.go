@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/protect"
 	"github.com/onced/onced/store"
 )
 
@@ -139,4 +140,21 @@ func (d *dueLookups) scan(table *store.Table) error {
 // percent of one CPU.
 func nextScan(start time.Time) time.Time {
 	return time.Now().Add(max(pollInterval/2, 20*time.Since(start)))
+}
+
+// awaitedLookup is like awaited for an unknown record that the caller's lookup can settle before end. The reserve is not repeated
+// regularly until then, because callers answer only a few questions.
+func (k *Calls) awaitedLookup(r onced.ReserveRequest, err error, end onced.Instant) *onced.Record {
+	if onced.CodeOf(err) != onced.CodeOutcomeUnknown || r.Lookup == nil || r.Step != nil {
+		return nil
+	}
+	refusal := onced.AsProblem(err)
+	if refusal.Record == nil || refusal.Advice() != onced.RetrySameKey {
+		return nil
+	}
+	due := protect.MayRunUntil(*refusal.Record).Add(time.Second) // Even an answer that was just too early causes a pause.
+	if due <= onced.Instant(k.wall()) || due > end {
+		return nil
+	}
+	return &onced.Record{LeaseExpiresAt: due}
 }
