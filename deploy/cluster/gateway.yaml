@@ -14,5 +14,5 @@ gateway:
       wait: 30s                     # a retry waits this long for a request that is still running
     - match: POST /charge
       timeout: 30s                  # for the whole operation
-      wait: 30s
+      wait: 35s                     # longer, so that it also covers the lookup
       lookup: "GET /charges/{key}"  # asks the service whether a charge happened

@@ -5,12 +5,12 @@ gateway:
   account: header:X-Account           # set by your authentication layer, never by the client
   routes:
     - match: POST /orders/{order}/pay
-      wait: 30s                       # a retry waits this long for a request that is still running
+      wait: 35s                       # a retry waits this long for a request that is still running
       pays:
         order: path:order
         lookup: GET /orders/{order}/payment
         proof: true                   # the lookup asks the provider
     - match: POST /charge             # for the nginx example, which shares this file
-      wait: 30s
+      wait: 35s
       lookup: "GET /charges/{key}"    # 200: the charge exists
       lookup_by_account: true         # it finds only the charges of the request's account

@@ -16,5 +16,5 @@ gateway:
     - match: POST /charge
       key: required
       timeout: 30s   # If you raise it, also raise terminationGracePeriodSeconds in deployment.yaml.
-      wait: 30s      # A retry waits this long for a request that is still running.
+      wait: 35s      # A retry waits this long for a running request, or for its lookup.
       lookup: GET /charges/{key}
