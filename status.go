@@ -33,6 +33,8 @@ type ClusterStatus struct {
 	UnknownKeys []UnknownKeys `json:"unknown_keys,omitempty"` // by route, the most frequent first
 	Hints       []string      `json:"hints,omitempty"`        // advice for the operator that does not affect Health
 
+	UnknownGroups []UnknownGroup `json:"unknown_groups,omitempty"` // the largest first
+
 	UnconfirmedOrders UnconfirmedOrders `json:"unconfirmed_orders,omitzero"` // They do not affect Health.
 
 	Reported // the sum of the members that respond
@@ -64,6 +66,16 @@ type UnknownKeys struct {
 	Resuming   int        `json:"resuming,omitzero"`
 	Stopped    int        `json:"stopped,omitzero"`
 	StopReason StopReason `json:"stop_reason,omitzero"` // the most frequent one
+}
+
+// UnknownGroup describes keys that wait for an operator, and that have the same route, the same reason, and similar times.
+type UnknownGroup struct {
+	ID     string  `json:"id"` // for the flag --group; "" for the sum of the groups that are not listed
+	Route  string  `json:"route"`
+	Reason string  `json:"reason"` // with * in place of addresses
+	Count  int     `json:"count"`
+	First  Instant `json:"first"` // the first use of the oldest key
+	Last   Instant `json:"last"`  // the first use of the newest key
 }
 
 // UnconfirmedOrders describes the interrupted attempts that the answer OrderPaid has completed. Their orders are paid, but the

@@ -86,6 +86,7 @@ type Node struct {
 
 	notices     memberNotices
 	unknown     atomic.Pointer[[]onced.UnknownKeys]     // as of the last count; nil before the first one
+	groups      atomic.Pointer[[]onced.UnknownGroup]    // like unknown
 	unconfirmed atomic.Pointer[onced.UnconfirmedOrders] // like unknown
 	caughtUp    atomic.Bool                             // the node has had all entries of the leader at least once
 	lowSpace    atomic.Pointer[store.Space]             // the disk's free space if it is too low, or nil

@@ -209,6 +209,7 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	}
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown
+		s.UnknownGroups = *n.groups.Load()
 	}
 	if orders := n.unconfirmed.Load(); orders != nil {
 		s.UnconfirmedOrders = *orders

@@ -34,6 +34,7 @@ func (n *Node) watchUnknown() {
 		meta := n.table.Meta()
 		now := onced.Instant(meta.Clock)
 		scan := unknownScan{now: now, from: logged, routes: map[string]onced.UnknownKeys{}, stops: map[routeStop]int{}}
+		scan.gateways = meta.RouteList()
 		add := func(row store.ListRow) (err error) {
 			if row.Row, err = meta.Shown(row.ID, row.Row, n.table.Row); err != nil {
 				return err
@@ -58,6 +59,8 @@ func (n *Node) watchUnknown() {
 		routes := slices.SortedFunc(maps.Values(scan.routes), func(a, b onced.UnknownKeys) int {
 			return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Route, b.Route))
 		})
+		groups := scan.groups.List()
+		n.groups.Store(&groups) // first, because readers check only n.unknown
 		n.unknown.Store(&routes)
 		if term != 0 {
 			n.logUnknown(&scan)
@@ -75,6 +78,8 @@ type unknownScan struct {
 	stops     map[routeStop]int
 	newest    []onced.Record // at least the last maxUnknownLines of the new records
 	newCount  int
+	gateways  onced.RouteList
+	groups    incident.Groups
 }
 
 type routeStop struct {
@@ -112,6 +117,9 @@ func (s *unknownScan) add(row store.ListRow) {
 		route.Unfinished++
 	}
 	s.routes[name] = route
+	if s.needsOperator(record) {
+		s.groups.Add(record)
+	}
 
 	// Log entries that are not applied yet can have the time now, so the next scan covers it.
 	// A named operation usually heals by itself, and its service logs why it fails.
@@ -122,6 +130,19 @@ func (s *unknownScan) add(row store.ListRow) {
 	if s.newest = append(s.newest, record); len(s.newest) >= 2*maxUnknownLines {
 		s.newest = s.lines()
 	}
+}
+
+// needsOperator reports whether an operator must settle a record, because it has no lookup in the background, or that lookup has had
+// its time. Unfinished operations are resumed instead.
+func (s *unknownScan) needsOperator(r onced.Record) bool {
+	if r.Unfinished || r.Operation != nil {
+		return false
+	}
+	hasLookup := incident.HasLookup(r)
+	if route := s.gateways.Find(r.RouteDigest); route != nil {
+		hasLookup = route.Lookup
+	}
+	return !hasLookup || onced.StaysUnknown(max(r.UnknownSince(), protect.MayRunUntil(r)), s.now.Time())
 }
 
 func (s *unknownScan) countNamed(route *onced.UnknownKeys, reason onced.StopReason) {

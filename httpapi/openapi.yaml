@@ -1986,6 +1986,10 @@ components:
             The keys whose outcome is unknown, by route. They are counted every 10 seconds, without onced's own records. Missing
             if there are none.
           items: {$ref: '#/components/schemas/UnknownKeys'}
+        unknown_groups:
+          type: array
+          description: The unknown keys that wait for an operator, the largest group first. Only for tokens that may see all tenants.
+          items: {$ref: '#/components/schemas/UnknownGroup'}
         unconfirmed_orders: {$ref: '#/components/schemas/UnconfirmedOrders', description: Paid orders whose handler was interrupted. Missing if there are none.}
         hints: {type: array, items: {type: string}, description: Advice for the operator that does not affect `health`. Missing if there is none.}
         observed:
@@ -2091,6 +2095,16 @@ components:
         since: {$ref: '#/components/schemas/Time', description: When the gap began.}
         quiet_at: {description: 'From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         until: {$ref: '#/components/schemas/Time', description: When the gap ends.}
+    UnknownGroup:
+      type: object
+      required: [id, route, reason, count, first, last]
+      properties:
+        id: {type: string, description: The value for `--group`. Empty for the sum of all groups after the first 20.}
+        route: {type: string, description: The route of the keys.}
+        reason: {type: string, description: 'Why their outcomes are unknown, with `*` in place of addresses.'}
+        count: {type: integer, description: The number of keys.}
+        first: {$ref: '#/components/schemas/Time', description: The first use of the oldest key.}
+        last: {$ref: '#/components/schemas/Time', description: The first use of the newest key.}
     UnconfirmedOrders:
       type: object
       required: [count]

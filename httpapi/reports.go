@@ -61,6 +61,7 @@ func visibleTo(caller Caller, status onced.ClusterStatus) onced.ClusterStatus {
 
 // withoutTenants removes the parts of a status that can name tenants or their customers.
 func withoutTenants(status onced.ClusterStatus) onced.ClusterStatus {
+	status.UnknownGroups = nil // A reason can contain any text.
 	status.Unmatched, status.UnconfirmedOrders.Latest, status.Members = nil, nil, slices.Clone(status.Members)
 	for i := range status.Members {
 		status.Members[i].Redis = nil

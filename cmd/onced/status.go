@@ -297,12 +297,28 @@ func (r *statusReport) printBackup(w io.Writer) {
 func (r *statusReport) printUnknownKeys(w io.Writer) {
 	r.printByRoute(w, "UNKNOWN KEYS", func(k onced.UnknownKeys) int { return k.Count - k.Unfinished },
 		"These operations may or may not have happened.", "--state unknown")
+	r.printGroups(w)
 	r.printByRoute(w, "UNFINISHED", awaitingRetry,
 		"These operations have started some of their steps, and continue when a client retries.", "--unfinished")
 	r.printByRoute(w, "RESUMING", func(k onced.UnknownKeys) int { return k.Resuming },
 		"These operations are being resumed. If one keeps failing, the log of its service says why.", "--unfinished")
 	r.printByRoute(w, "STOPPED", func(k onced.UnknownKeys) int { return k.Stopped },
 		"These operations wait for a person, and onced keys get says what each one needs.", "--unfinished")
+}
+
+// printGroups prints the keys that wait for an operator. Its commands only list them, because their outcomes can differ.
+func (r *statusReport) printGroups(w io.Writer) {
+	if len(r.UnknownGroups) > 0 {
+		fmt.Fprintln(w, "\nThese groups wait for an operator. Find out what happened, and pass the same flags to onced keys resolve;\n"+
+			"see docs/troubleshooting.md#a-key-is-stuck")
+	}
+	for _, g := range r.UnknownGroups {
+		fmt.Fprintf(w, "\n  %s · %s · %s to %s UTC\n  %s\n", english.Plural(g.Count, "key", ""), cmp.Or(cli.Printable(g.Route), "-"),
+			g.First.Time().Format(time.DateTime), g.Last.Time().Format(time.DateTime), cli.Printable(g.Reason))
+		if g.ID != "" {
+			fmt.Fprintln(w, "    onced keys list --all-tenants --group", cli.ShellQuote(g.ID))
+		}
+	}
 }
 
 // printByRoute prints the routes whose count is not 0. filter is the flag with which onced keys list shows their keys.

@@ -3,6 +3,7 @@
 package keyscmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -224,6 +225,8 @@ type keysList struct {
 	Limit      int     `default:"100" placeholder:"N" help:"Number of records, 1 to 1000. With --all, the number for each request (${default})."`
 	All        bool    `help:"List all records."`
 	Cursor     string  `placeholder:"CURSOR" help:"Continue an earlier list."`
+
+	Group groupFlag `placeholder:"ID" help:"List all keys of this group from onced status."`
 }
 
 // Run prints one page or all pages. It does not hold a long list in memory.
@@ -253,6 +256,13 @@ func (c *keysList) Run(a *cli.App, parsed *kong.Context) error {
 	if err := refuseEmptyFlags(parsed, map[string]string{"label": c.Label, "account": c.Account}); err != nil {
 		return err
 	}
+	if c.Group != (groupFlag{}) {
+		if c.Label != "" || c.Account != "" || cmp.Or(c.State, "unknown") != "unknown" {
+			return cli.Refuse(errors.New("--group: not allowed with --label, --account, or a state other than unknown"))
+		}
+		r.State = onced.StateUnknown
+		c.All = true
+	}
 	if c.Label != "" || c.Account != "" {
 		return c.listOperations(a, parsed, r)
 	}
@@ -263,7 +273,10 @@ func (c *keysList) Run(a *cli.App, parsed *kong.Context) error {
 			if err != nil {
 				return err
 			}
-			records := slices.DeleteFunc(page.Records, func(r onced.Record) bool { return !inScope(r, c.Scope) || c.Unfinished && !r.Unfinished })
+			records := slices.DeleteFunc(page.Records, func(r onced.Record) bool {
+				unwanted := c.Unfinished && !r.Unfinished
+				return unwanted || !inScope(r, c.Scope) || !c.Group.Selects(r)
+			})
 			if err := list.print(records); err != nil {
 				return err
 			}

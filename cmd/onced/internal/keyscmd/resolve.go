@@ -46,6 +46,7 @@ type keysResolve struct {
 // manyKeys are the flags of keysResolve that cannot be used with a key.
 type manyKeys struct {
 	AllTenants bool          `group:"Many keys" help:"Select keys of all tenants."`
+	Group      groupFlag     `group:"Many keys" placeholder:"ID" help:"Only keys of this group from onced status."`
 	Route      string        `group:"Many keys" placeholder:"ROUTE" help:"Only keys of this route, such as 'POST /charge'. onced keys list shows the routes."`
 	Prefix     string        `group:"Many keys" placeholder:"TEXT" help:"Only keys that begin with this text."`
 	Since      sinceFlag     `group:"Many keys" placeholder:"TIME" help:"Only keys that were first used since then: a duration such as 1h, or a time with its zone."`
@@ -335,6 +336,7 @@ func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
 		(c.Outcome == "released" || cli.IsMarker(r.Scope) == (c.Value != nil)) &&
 		(c.AllTenants || c.Tenant == "" || r.Tenant == c.Tenant) &&
 		inScope(r, c.Scope) &&
+		c.Group.Selects(r) &&
 		(c.Step == "" || r.Step != nil && r.Step.Name == c.Step) &&
 		(c.Route == "" || sameRoute(routeOf(r), c.Route)) &&
 		strings.HasPrefix(string(r.Key), c.Prefix) &&

@@ -1,7 +1,6 @@
 package keyscmd
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -11,13 +10,16 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/timestamp"
 	"github.com/onced/onced/internal/units"
 )
 
 // This file tells the keys of one incident from those of an earlier one. It goes by the first use of a key, because a retry,
 // a lookup, or a late report can move the time at which its outcome became unknown.
+
+// groupFlag is the value of --group.
+type groupFlag = incident.Selector
 
 // sinceFlag is the value of --since, or 0.
 type sinceFlag struct{ at onced.Instant }
@@ -47,48 +49,13 @@ func (s *sinceFlag) leaveOutEarlier(w io.Writer, records []onced.Record) []onced
 	}
 	all := len(records)
 	records = slices.DeleteFunc(records, func(r onced.Record) bool {
-		// After an import or a gap, an operation can be older than its record.
-		return r.CreatedAt < s.at || r.Imported || r.GapQuietAt != 0 || r.UnknownReason == stored.LostStep
+		return r.CreatedAt < s.at || incident.MayBeOlder(r)
 	})
 	if n := all - len(records); n > 0 {
 		fmt.Fprintf(w, "skipped %s from before %s, from an import, or from a gap\n",
 			english.Plural(n, "key", ""), formatInstant(s.at, time.Now()))
 	}
 	return records
-}
-
-const (
-	incidentPause  = 10 * time.Minute // without a key, after which the same reason gets a new line
-	maxSummaryRows = 10               // apart from the one for the remaining keys
-)
-
-// summaryRow counts the keys with one reason and similar times.
-type summaryRow struct {
-	keys        int
-	first, last onced.Instant
-	reason      string
-}
-
-// summarize groups the records, oldest first.
-func summarize(records []onced.Record) (rows []summaryRow) {
-	byAge := func(a, b onced.Record) int { return cmp.Compare(a.CreatedAt, b.CreatedAt) }
-	for _, r := range slices.SortedStableFunc(slices.Values(records), byAge) {
-		i := slices.IndexFunc(rows, func(row summaryRow) bool {
-			return row.reason == r.UnknownReason && r.CreatedAt.Sub(row.last) < incidentPause
-		})
-		switch {
-		case i >= 0:
-		case len(rows) > maxSummaryRows:
-			i = maxSummaryRows
-			rows[i].reason = "(all others)"
-		default:
-			i = len(rows)
-			rows = append(rows, summaryRow{first: r.CreatedAt, reason: r.UnknownReason})
-		}
-		rows[i].keys++
-		rows[i].last = r.CreatedAt
-	}
-	return rows
 }
 
 // printSummary prints when the selected keys were first used, and why their outcomes are unknown.
@@ -102,10 +69,14 @@ func printSummary(w io.Writer, records []onced.Record) {
 		}
 		return formatInstant(at, time.Now())
 	}
+	var groups incident.Groups
+	for _, r := range records {
+		groups.Add(r)
+	}
 	t := cli.NewTable(w)
-	fmt.Fprintln(t, "\nKEYS\tOLDEST\tNEWEST\tREASON")
-	for _, row := range summarize(records) {
-		fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", row.keys, date(row.first), date(row.last), cli.Printable(row.reason))
+	fmt.Fprintln(t, "\nKEYS\tOLDEST\tNEWEST\tROUTE\tREASON")
+	for _, g := range groups.List() {
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\n", g.Count, date(g.First), date(g.Last), cli.Printable(g.Route), cli.Printable(g.Reason))
 	}
 	t.Flush()
 }
