@@ -6,6 +6,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
+	"github.com/onced/onced/internal/repeats"
 )
 
 type gatewayCommand struct {
@@ -21,6 +22,7 @@ func (c *gatewayCommand) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return restartable(cli.Refuse(err))
 	}
-	log := a.NewLogger(settings.LogLevel, settings.LogFormat)
+	log, flush := repeats.Summarize(a.NewLogger(settings.LogLevel, settings.LogFormat))
+	defer flush()
 	return restartable(server.RunGateway(a.Ctx, serverProcess(a, log, hangups), settings, load))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/repeats"
 	"github.com/onced/onced/store"
 )
 
@@ -28,7 +29,8 @@ func (c *serveCommand) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return restartable(cli.Refuse(err))
 	}
-	log := a.NewLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID)
+	log, flush := repeats.Summarize(a.NewLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID))
+	defer flush()
 	process := serverProcess(a, log, hangups)
 	exit := process.Exit
 	process.Exit = func(err error) { exit(oserr.ExplainIn(settings.DataDir, err)) }
