@@ -117,7 +117,8 @@ func (s *unknownScan) add(row store.ListRow) {
 		route.Unfinished++
 	}
 	s.routes[name] = route
-	if s.needsOperator(record) {
+	// The scan sees only some of the records that become unknown while it runs, but the ID of their group would select all.
+	if since <= s.now && s.needsOperator(record) {
 		s.groups.Add(record)
 	}
 

@@ -2102,7 +2102,7 @@ components:
         id: {type: string, description: The value for `--group`. Empty for the sum of all groups after the first 20.}
         route: {type: string, description: The route of the keys.}
         reason: {type: string, description: 'Why their outcomes are unknown, with `*` in place of addresses.'}
-        count: {type: integer, description: The number of keys.}
+        count: {type: integer, format: int64, description: The number of keys.}
         first: {$ref: '#/components/schemas/Time', description: The first use of the oldest key.}
         last: {$ref: '#/components/schemas/Time', description: The first use of the newest key.}
     UnconfirmedOrders:

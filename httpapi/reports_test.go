@@ -62,7 +62,8 @@ func TestClusterSumsReports(t *testing.T) {
 		}}}
 		port := onced.Member{MemberInfo: onced.MemberInfo{Redis: &onced.RedisReport{Refused: []onced.RefusedCommand{{Tenant: "initech"}}}}}
 		orders := onced.UnconfirmedOrders{Count: 1, Latest: []onced.UnconfirmedOrder{{Tenant: "hooli", Since: 1}}}
-		return fixed{status: onced.ClusterStatus{UnconfirmedOrders: orders, Members: []onced.Member{member, member, port}}}
+		groups := []onced.UnknownGroup{{Reason: "umbrella"}}
+		return fixed{status: onced.ClusterStatus{UnknownGroups: groups, UnconfirmedOrders: orders, Members: []onced.Member{member, member, port}}}
 	}
 	const observed = `"observed":[{"route":"POST /a","result":"replayed","count":4}],"observing":["POST /a"]`
 	check := func(t *testing.T, token, body string) {
@@ -71,6 +72,9 @@ func TestClusterSumsReports(t *testing.T) {
 		}
 		if strings.Contains(body, "hooli") != (token == operator) || !strings.Contains(body, `"unconfirmed_orders":{"count":1`) {
 			t.Errorf("clients may see only the number of unconfirmed orders; got %s", body)
+		}
+		if strings.Contains(body, "umbrella") != (token == operator) {
+			t.Errorf("only operators may see the groups; got %s", body)
 		}
 		paths := strings.Count(body, "globex")
 		if !strings.Contains(body, observed) || token == client && paths > 0 || token == operator && (paths != 1 || !strings.Contains(body, `/pay","count":6`)) {

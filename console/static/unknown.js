@@ -2,6 +2,7 @@
 
 import {element, plural, since, time} from './dom.js';
 import {get} from './api.js';
+import {showGroups} from './groups.js';
 import {loadHistory} from './history.js';
 import {live} from './live.js';
 import {progressText} from './named.js';
@@ -29,6 +30,7 @@ export async function unknownPage(parameters, signal) {
   const list = recordList(reload);
   const more = element('button', {click: loadMore}, 'Show more');
   const decisions = element('div');
+  const groups = element('div', {hidden: onlyUnfinished});
   let lists; // the lists that have more records: their paths and cursors
   let total; // the counts of the cluster when the page was loaded
 
@@ -58,11 +60,13 @@ export async function unknownPage(parameters, signal) {
   }
   function reload() { load().catch(() => total = undefined); } // The next event tries again.
   await load();
+  showGroups(groups, live.cluster?.unknown_groups);
   live.addEventListener('cluster', () => {
+    showGroups(groups, live.cluster.unknown_groups);
     list.updateAges();
     if (counts() !== total && !list.isUsed()) reload();
   }, {signal});
-  return element('div', {}, title, aboutUnknown, aboutUnfinished, tabs, list.element, more, decisions);
+  return element('div', {}, title, aboutUnknown, aboutUnfinished, tabs, groups, list.element, more, decisions);
 }
 
 // recordList returns a table of records with a button that settles the selected ones. It is hidden if there are no
@@ -71,7 +75,7 @@ function recordList(settled) {
   const selected = new Map(); // records by their checkbox
   const rows = element('tbody');
   const button = element('button', {class: 'primary', click: () => settle([...selected.values()], settled)});
-  const filter = element('input', {type: 'search', 'aria-label': 'Filter', placeholder: 'Filter by key, tenant, request, or reason', input: () => {
+  const filter = element('input', {type: 'search', 'aria-label': 'Filter', placeholder: 'Filter the rows below', input: () => {
     for (const row of rows.children) {
       row.hidden = !row.textContent.toLowerCase().includes(filter.value.toLowerCase());
       if (row.hidden) select(row, false);

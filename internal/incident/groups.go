@@ -7,7 +7,9 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/stored"
@@ -23,7 +25,24 @@ const (
 var address = regexp.MustCompile(`\d+(\.\d+){3}(:\d+)?` + // IPv4
 	`|\[[\w:.%]+\]:\d+|[\da-f:]*::[\da-f:.]*\d[\da-f]*|([\da-f]+:){7}[\da-f:]+` + // IPv6
 	`|(localhost|[\w.-]+[.-][\w-]+):\d+|[\w-]+:\d{4,5}\b` + // a host with its port, but not "status:502"
-	`|\b(port[ =]|stream ID )\d+|\b0x[\da-f]{9,}`) // Python also prints the memory address of a connection.
+	`|\bport=\d+|\b0x[\da-f]{9,}`) // Python also prints the memory address of a connection.
+
+// withoutAddresses replaces the addresses in a reason. The pattern is slow, so it gets only the words that have a digit.
+func withoutAddresses(reason string) string {
+	words := strings.Split(reason, " ")
+	previous := ""
+	for i, word := range words {
+		switch {
+		case !strings.ContainsFunc(word, unicode.IsDigit):
+		case previous == "port", previous == "ID": // as in the "stream ID 7" of HTTP/2
+			words[i] = "*"
+		default:
+			words[i] = address.ReplaceAllString(word, "*")
+		}
+		previous = word
+	}
+	return strings.Join(words, " ")
+}
 
 // MayBeOlder reports whether an operation can be older than its record, as after an import or a gap.
 func MayBeOlder(r onced.Record) bool {
@@ -42,7 +61,7 @@ type kind struct {
 }
 
 func kindOf(r onced.Record) kind {
-	reason := address.ReplaceAllString(r.UnknownReason, "*")
+	reason := withoutAddresses(r.UnknownReason)
 	if r.Step != nil {
 		reason = fmt.Sprintf("step %q: %s", r.Step.Name, reason)
 	}
