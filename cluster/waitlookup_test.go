@@ -23,7 +23,9 @@ func TestWaitCoversALookup(t *testing.T) {
 			inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 				ctx, n := c.t.Context(), c.nodes[0]
 				request := onced.ReserveRequest{ID: id("k"), Timeout: 5 * time.Second, Lookup: &onced.Lookup{}, Wait: want.wait}
-				if _, err := n.Complete(ctx, onced.CompleteRequest{ID: request.ID, Token: c.reserve(request).Token, Unknown: true}); err != nil {
+				first := c.reserve(request)
+				request.Fingerprint = first.Fingerprint
+				if _, err := n.Complete(ctx, onced.CompleteRequest{ID: request.ID, Token: first.Token, Unknown: true}); err != nil {
 					c.t.Fatal(err)
 				}
 				began, questions := time.Now(), 0

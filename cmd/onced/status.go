@@ -310,7 +310,7 @@ func (r *statusReport) printUnknownKeys(w io.Writer) {
 func (r *statusReport) printGroups(w io.Writer) {
 	if len(r.UnknownGroups) > 0 {
 		fmt.Fprintln(w, "\nThese groups wait for an operator. Find out what happened, and pass the same flags to onced keys resolve;\n"+
-			"see docs/troubleshooting.md#a-key-is-stuck")
+			"see docs/troubleshooting.md#many-keys-are-stuck")
 	}
 	for _, g := range r.UnknownGroups {
 		fmt.Fprintf(w, "\n  %s · %s · %s to %s UTC\n  %s\n", english.Plural(g.Count, "key", ""), cmp.Or(cli.Printable(g.Route), "-"),

@@ -49,6 +49,7 @@ export function overview(_parameters, signal) {
     if (!connected) showHealth('unreachable', 'This node does not respond', ['This page shows the last state that the node reported.']);
     else if (cluster.members.some(hasLostKeys)) showHealth('no_majority', 'The cluster has lost keys', details);
     else if (cluster.health !== 'healthy') showHealth(cluster.health, headlines[cluster.health], details);
+    else if (cluster.warnings?.some(w => w.kind === 'breaker')) showHealth('degraded', 'Your service is in trouble', details);
     else if (unknown > 0) showHealth('degraded', `${plural(unknown, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, details, '#unknown');
     else if (stopped > 0) showHealth('degraded', `${plural(stopped, 'operation waits', 'operations wait')} for a person`, details, unfinishedLink);
     else if (unfinished + resuming > 0) showHealth('degraded', `${plural(unfinished + resuming, 'operation is', 'operations are')} unfinished`, details, unfinishedLink);

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/timestamp"
 	"github.com/onced/onced/protect"
 )
@@ -63,7 +63,7 @@ func (p *report) doubt(r onced.Record, start, end onced.Instant) string {
 		return "they lack a label of --match"
 	case !p.routes[r.Service+r.Route]:
 		return "no successful row belongs to their route"
-	case r.CreatedAt < start, r.Imported, r.GapQuietAt != 0, r.UnknownReason == stored.LostStep:
+	case r.CreatedAt < start, incident.MayBeOlder(r):
 		return "they may have run before the report begins"
 	case limit == 0 && p.OlderThan <= 0:
 		return "they have no time limit; set --older-than to how long they can run"
