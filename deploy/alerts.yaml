@@ -284,7 +284,7 @@ groups:
             raise the setting in the `reason` label.
       - alert: OncedBreakerOpen
         expr: rate(onced_gateway_overloaded_total{reason="breaker"}[2m]) > 0
-        for: 3m
+        for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses new keys of {{ $labels.route }}, because the service is in trouble."

@@ -23,7 +23,7 @@ func (o *operation) passBreaker() error {
 	}
 	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
 	defer cancel()
-	_, err := o.g.Internal.Get(ctx, onced.GetRequest{ID: o.id})
+	_, err := o.g.Internal.Get(ctx, onced.GetRequest{ID: o.id, Stale: true}) // A replay needs no majority.
 	switch code := onced.CodeOf(err); {
 	case code == onced.CodeUnavailable:
 		return err

@@ -175,6 +175,7 @@ func TestOutage(t *testing.T) {
 		{"502 with a lookup", promptly, 1, 0, true, 0, true},
 		{"502 for one account", promptly, 1, 1, false, 30, false},
 		{"502 for two accounts", promptly, 1, 2, false, 30, false},
+		{"502 for three accounts", promptly, 1, 3, false, 30, false},
 		{"502 after a second", time.Second, 1, 0, false, 130, false},
 		{"half fails", promptly, 0.5, 0, false, 3100, false},
 		{"a hang", time.Hour, 1, 0, false, 1050, false},

@@ -138,7 +138,7 @@ type Route struct {
 	MaxRequest Size `yaml:"max_request"`
 	// The largest response that the cluster stores, up to 8 MiB. See [large responses](#large-responses). Default: `1MiB`.
 	MaxResponse Size `yaml:"max_response"`
-	// The most requests that can be in flight to your service. Replays do not count. With `key: off`, the default is no
+	// The most requests that can be in flight to your service. Replays and late responses do not count. With `key: off`, the default is no
 	// limit. Default: `1024`.
 	MaxConcurrent Count `yaml:"max_concurrent"`
 	// Whether the gateway reuses HTTP/1.1 connections to your service. If a reused connection breaks, the outcome is

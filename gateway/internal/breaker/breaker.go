@@ -19,7 +19,7 @@ import (
 const (
 	// TrialPause is the time between two trials.
 	TrialPause = 5 * time.Second
-	// ownTrialPause applies to the account of the last trial, so that one that always fails cannot take all trials.
+	// ownTrialPause applies to accounts that have just tried, so that those that always fail cannot take all trials.
 	ownTrialPause = 8 * time.Second
 
 	manyAccounts = 3 // whose trouble stops everyone
@@ -46,9 +46,21 @@ type Breaker struct {
 	open    []*Attempt // that run or have failed, and started after all that have succeeded; oldest first
 	stops   stops
 	pace    pace
+	trials  trials // of the accounts that have no stop of their own
+}
 
-	trial   *Attempt // the last trial, or the failure that began a stop; nil if a trial is due
-	trialAt time.Time
+// trials spaces out the trials of a stop.
+type trials struct {
+	last *Attempt // or the failure that began the stop; nil if a trial is due
+	at   time.Time
+}
+
+// trialsOf returns the trials for which an account competes.
+func (b *Breaker) trialsOf(account string) *trials {
+	if account != everyone && b.stops.has(account) {
+		return &b.stops[account].trials
+	}
+	return &b.trials
 }
 
 // Attempt is a request that may go to the service. A nil Attempt is never stopped, and its Start and End do nothing.
@@ -92,16 +104,18 @@ func (a *Attempt) TakeTrial() bool {
 	b := a.b
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.trial != nil {
+	t := b.trialsOf(a.account)
+	if t.last != nil {
 		pause := TrialPause
-		if b.trial.account == a.account {
+		hasFailed := func(other *Attempt) bool { return other.ended && other.account == a.account }
+		if t.last.account == a.account || slices.ContainsFunc(b.open, hasFailed) {
 			pause = ownTrialPause
 		}
-		if time.Since(b.trialAt) < pause {
+		if time.Since(t.at) < pause {
 			return false
 		}
 	}
-	b.trial, b.trialAt = a, time.Now()
+	*t = trials{a, time.Now()}
 	return true
 }
 
@@ -133,14 +147,18 @@ func (a *Attempt) End(result Result) {
 	if a.number == 0 {
 		result = Neutral
 	}
-	if b.trial == a && result != Failed { // It has blocked no key, so the next one need not wait.
-		b.trial = nil
+	if t := b.trialsOf(a.account); t.last == a && result != Failed { // It has blocked no key, so the next one need not wait.
+		t.last = nil
 	}
 	b.pace.note(a, result)
+	if result == Failed && b.stops.has(a.account) {
+		b.stops[a.account].until = time.Now().Add(maxStop)
+		result = Neutral // It says nothing about other accounts.
+	}
 	switch i := slices.Index(b.open, a); {
 	case result == Succeeded:
+		b.stops.lift(a, b.open[:i+1])
 		b.open = b.open[i+1:]
-		b.stops.lift(a)
 	case i < 0: // A later attempt has succeeded.
 	case result == Failed:
 		b.noteFailure(i)

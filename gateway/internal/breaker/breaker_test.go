@@ -51,7 +51,8 @@ func TestWhoIsStopped(t *testing.T) {
 		{"a success between them", nine + "a+ a-", ""},
 		{"a running attempt between them", nine + "a~ a-", ""},
 		{"an older success", "z~" + nine + "a- !", "abcz"},
-		{"a newer success", nine + "a- z+", ""},
+		{"a newer success", times(2, "a- b- c- d- e-") + "z+", ""},
+		{"the accounts that caused it", nine + "a- c+", "ab"},
 		{"a long silence", nine + "a- 10m", ""},
 		{"a failure after it", nine + "a- 10m a-", "abcz"},
 
@@ -59,6 +60,8 @@ func TestWhoIsStopped(t *testing.T) {
 		{"two accounts", times(5, "a- b-"), "ab"},
 		{"a bystander", times(9, "a-") + "b-", "a"},
 		{"the success of another account", times(10, "a-") + "b+", "a"},
+		{"two errors after it", times(20, "a-") + "b- c-", "a"},
+		{"its failed trials", times(10, "a-") + "9m a- 9m", "a"},
 		{"its own success", times(10, "a-") + "a+", ""},
 
 		{"a backlog", quick + thirty + "10s", "abcz"},
@@ -88,14 +91,14 @@ func TestAFailingAccountCannotTakeAllTrials(t *testing.T) {
 		play(&b, times(3, "a- b- c-")+"a-")
 		var trials []string
 		for second := range 20 {
-			for _, account := range []string{"a", "b"} {
+			for _, account := range []string{"a", "b", "c", "z"} {
 				if b.Attempt(account, time.Minute).TakeTrial() {
 					trials = append(trials, fmt.Sprint(account, second))
 				}
 			}
 			time.Sleep(time.Second)
 		}
-		if got := fmt.Sprint(trials); got != "[b5 a10 b15]" {
+		if got := fmt.Sprint(trials); got != "[z5 a13 z18]" {
 			t.Errorf("the trials are %s", got)
 		}
 	})
@@ -104,9 +107,21 @@ func TestAFailingAccountCannotTakeAllTrials(t *testing.T) {
 func TestMemoryIsBounded(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var b Breaker
-		play(&b, times(2*maxFinished, "a+")+times(1000, "a- a0")+"1h"+times(10, "b-")+"1h b-")
+		play(&b, times(2*maxFinished, "a+")+times(10, "z-")+"1h"+times(1000, "a- b- c- a0"))
 		if len(b.open) != maxFailures || len(b.stops) != 1 || len(b.pace.finished) != maxFinished {
 			t.Errorf("the breaker has %d attempts, %d stops, and %d successes", len(b.open), len(b.stops), len(b.pace.finished))
+		}
+	})
+}
+
+func TestStoppedAccountsHaveTheirOwnTrials(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var b Breaker
+		play(&b, times(5, "a- b-")+times(4, "x- y- z-")+"8s")
+		for _, account := range []string{"a", "b", "c"} {
+			if !b.Attempt(account, time.Minute).TakeTrial() || b.Attempt(account, time.Minute).TakeTrial() {
+				t.Errorf("the account %s does not get exactly one trial", account)
+			}
 		}
 	})
 }

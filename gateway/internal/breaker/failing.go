@@ -15,21 +15,40 @@ const (
 )
 
 // stops contains the accounts for which the service fails, or everyone.
-type stops map[string]stop
+type stops map[string]*stop
 
 type stop struct {
-	after uint64 // the number of the attempt after which one must succeed
-	until time.Time
+	after  uint64 // the number of the attempt after which one must succeed
+	until  time.Time
+	trials trials
 }
 
-func (s stops) has(account string) bool { return time.Now().Before(s[account].until) }
+func (s stops) has(account string) bool {
+	return s[account] != nil && time.Now().Before(s[account].until)
+}
 
-// lift ends the stops that a success disproves.
-func (s stops) lift(success *Attempt) {
-	for _, account := range []string{everyone, success.account} {
-		if success.number > s[account].after {
-			delete(s, account)
+// endsWith reports whether a success disproves the stop of an account.
+func (s stops) endsWith(account string, success *Attempt) bool {
+	return s.has(account) && success.number > s[account].after
+}
+
+// lift ends the stops that a success disproves. Accounts with many failures among the earlier attempts may have caused the stop of
+// everyone, and would do so again. So each needs a success of its own, for which a trial is due.
+func (s stops) lift(success *Attempt, earlier []*Attempt) {
+	if s.endsWith(everyone, success) {
+		delete(s, everyone)
+		failures := map[string]int{}
+		for _, a := range earlier {
+			if a.ended {
+				failures[a.account]++
+			}
+			if failures[a.account] == ownTrouble {
+				s[a.account] = &stop{until: time.Now().Add(maxStop)}
+			}
 		}
+	}
+	if s.endsWith(success.account, success) {
+		delete(s, success.account)
 	}
 }
 
@@ -48,13 +67,15 @@ func (b *Breaker) noteFailure(i int) {
 	if b.stops == nil {
 		b.stops = stops{}
 	}
-	maps.DeleteFunc(b.stops, func(account string, _ stop) bool { return !b.stops.has(account) })
+	maps.DeleteFunc(b.stops, func(account string, _ *stop) bool { return !b.stops.has(account) })
 	row := b.open[end-maxFailures : end]
 	for _, account := range affected(row) {
-		if !b.stops.has(account) {
-			b.trial, b.trialAt = b.open[i], time.Now()
+		isNew := !b.stops.has(account)
+		b.stops[account] = &stop{after: row[0].number, until: time.Now().Add(maxStop)}
+		if isNew {
+			*b.trialsOf(account) = trials{b.open[i], time.Now()}
 		}
-		b.stops[account] = stop{after: row[0].number, until: time.Now().Add(maxStop)}
 	}
 	b.open = slices.Delete(b.open, first, end-maxFailures) // Otherwise, it would grow as long as the service fails.
+	b.open = slices.DeleteFunc(b.open, func(a *Attempt) bool { return a.ended && b.stops.has(a.account) })
 }
