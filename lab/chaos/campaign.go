@@ -110,6 +110,7 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	users := &clients.Clients{
 		APIs: c.cluster.URLs(), Gateways: c.cluster.Gateways(), Redis: c.cluster.RedisAddrs(), Seat: c.cluster.Seat, History: h,
 		Prefix: fmt.Sprintf("r%d", c.report.Rounds), Seed: c.Seed*1000 + uint64(c.report.Rounds), Guards: c.cluster.Shop() != nil,
+		Billing: c.cluster.Billing(),
 	}
 	remaining := max(c.Duration-time.Since(c.start), 5*time.Second)
 	round, endRound := context.WithTimeout(ctx, min(c.Round, remaining))
@@ -159,6 +160,8 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 	}
 	if len(found) == 0 {
 		add(check.Nodes, c.cluster.WaitCancels(ctx, recoverTimeout))
+		ofBills := make(chan []check.Violation)
+		go func() { ofBills <- c.checkBills(ctx, users) }() // It mostly waits, like the next steps.
 		if len(h.FailedReserves) > 0 {
 			time.Sleep(lateReserveDelay)
 		}
@@ -168,6 +171,7 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 			users.PayAgain()
 			found = append(found, check.Ledger(h, c.cluster.Shop().Ledger())...)
 		}
+		found = append(found, <-ofBills...)
 		add(check.Tables, c.compareTables(ctx))
 		for _, n := range c.cluster.Nodes() {
 			add(check.Records, c.readAll(ctx, n, h))

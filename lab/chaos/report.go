@@ -31,6 +31,7 @@ type report struct {
 	Faults      int                       `json:"faults"`
 	Combined    int                       `json:"combined_faults"` // two at the same time
 	Checked     checked                   `json:"checked"`
+	Bills       billReport                `json:"failing_service"`
 	Settled     int                       `json:"orders_settled_after_faults"`
 	SettleTime  float64                   `json:"settle_seconds"` // the longest time after a round until all orders were settled
 	Undecided   int                       `json:"undecided_keys"` // porcupine reached its time limit
@@ -123,6 +124,7 @@ func (r *report) markdown() string {
 	if len(r.Unsupported) > 0 {
 		fmt.Fprintf(&b, "- Not supported on this machine: %s\n", strings.Join(r.Unsupported, ", "))
 	}
+	r.Bills.write(&b)
 	if len(r.Effects) > 0 {
 		r.writeEffects(&b)
 	}

@@ -27,6 +27,7 @@ const (
 	Guards          = "guards"          // the shop's ledger has one payment for each order, and no refunds that overlap
 	Pays            = "pays"            // the same for the orders of the route with pays
 	Keyless         = "keyless"         // the same without keys, and a response is shared only briefly and within its account
+	Bills           = "bills"           // a failing service charges each bill once, and only a route without a lookup needs an operator
 	Outcomes        = "outcomes"        // the gateways settle every unknown outcome of an order
 	Ghosts          = "ghosts"          // no reservation remains without a holder
 	Leases          = "leases"          // no lease ends early

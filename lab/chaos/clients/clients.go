@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/load"
 )
@@ -35,7 +36,8 @@ type Clients struct {
 	History *history.History
 	Prefix  string // of all keys
 	Seed    uint64
-	Guards  bool // the gateways have the routes of package shop
+	Guards  bool             // the gateways have the routes of package shop
+	Billing *billing.Service // nil if the gateways do not have its routes
 
 	http *http.Client
 
@@ -63,7 +65,7 @@ func (c *Clients) Run(ctx context.Context) {
 	}{
 		{8, c.linearClient}, {5, c.worker}, {3, c.buyer}, {2, c.reserveWithoutOwner}, {2, c.reserveOnTwoNodes},
 		{1, c.holdLeases}, {1, c.readStale}, {6, c.redisClient}, {1, c.rushOfWorkers}, {1, c.rushOfBuyers},
-		{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys},
+		{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys}, {1, c.payer},
 	} {
 		for range kind.count {
 			id++

@@ -31,6 +31,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/shop"
 	"github.com/onced/onced/lab/nodes"
 )
@@ -63,12 +64,13 @@ type Options struct {
 type Cluster struct {
 	options  Options
 	nodes    *nodes.Cluster
-	network  *network   // nil unless the nodes have their own network namespaces
-	project  *project   // nil unless the nodes are containers
-	provider string     // base URL of the payment provider
-	gateway  *gateway   // nil if the nodes are containers
-	shop     *shop.Shop // likewise
-	close    func()     // stops the provider and the shop
+	network  *network         // nil unless the nodes have their own network namespaces
+	project  *project         // nil unless the nodes are containers
+	provider string           // base URL of the payment provider
+	gateway  *gateway         // nil if the nodes are containers
+	shop     *shop.Shop       // likewise
+	billing  *billing.Service // likewise
+	close    func()           // stops the provider and the shop
 
 	keys [][crypt.KeyBytes]byte // the content of keyFile
 
@@ -96,7 +98,8 @@ func New(o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c.provider, c.close = payments.URL(), payments.Close
-	if c.shop, err = shop.New(net.JoinHostPort(host, "0"), c.provider); err != nil {
+	c.billing = billing.New(o.Seed)
+	if c.shop, err = shop.New(net.JoinHostPort(host, "0"), c.provider, c.billing); err != nil {
 		return c, err
 	}
 	c.close = func() { c.shop.Close(); payments.Close() }
@@ -367,6 +370,9 @@ func (c *Cluster) Charges(ctx context.Context) (*provider.Ledger, error) {
 
 // Shop returns the service behind the routes with guards and pays, or nil if the nodes are containers, which have no such routes.
 func (c *Cluster) Shop() *shop.Shop { return c.shop }
+
+// Billing returns the part of the service that can fail, or nil if the nodes are containers.
+func (c *Cluster) Billing() *billing.Service { return c.billing }
 
 // Failures describes the nodes that ended without a fault that explains it, and those that logged a
 // panic or a data race. It ignores nodes whose files were damaged.

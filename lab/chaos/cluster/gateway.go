@@ -9,6 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/nodes"
 )
 
@@ -28,7 +29,7 @@ func (c *Cluster) gatewaySettings(addr string) nodes.Settings {
 			// It has no lookup by key, so only the answers about an order settle its unknown outcomes.
 			"match": "POST /orders/{order}/checkout", "key": "optional", "lease": "2s", "timeout": "5s", "wait": "300ms",
 			"pays": nodes.Settings{"order": "path:order", "lookup": "GET /orders/{order}/payment", "proof": true},
-		}},
+		}, billingRoute(billing.Hold), billingRoute(billing.Lookup), billingRoute(billing.Pays)},
 	}
 }
 
@@ -38,6 +39,21 @@ func guardedRoute(action, guard string) nodes.Settings {
 		"match": "POST /orders/{order}/" + action, "labels": nodes.Settings{"order": "path:order"}, guard: "order",
 		"lease": "2s", "timeout": "5s", "wait": "300ms", "on_unknown": "probe", "probe": "GET /operations/{key}",
 	}
+}
+
+// billingRoute returns one of billing.Routes.
+func billingRoute(name string) nodes.Settings {
+	route := nodes.Settings{
+		"match": "POST /bills/{bill}/" + name, "lease": "2s", "wait": "500ms",
+		"timeout": billing.Timeout.String(), "lookup_after": billing.LookupAfter.String(),
+	}
+	switch name {
+	case billing.Lookup:
+		route["lookup"] = "GET /bills/{key}"
+	case billing.Pays:
+		route["pays"] = nodes.Settings{"name": "bill", "order": "path:bill", "lookup": "GET /bills/{bill}/payment", "proof": true}
+	}
+	return route
 }
 
 // newGateway configures the gateway without a node. It does not start it.

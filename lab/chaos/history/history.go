@@ -130,6 +130,9 @@ type History struct {
 	Leases         []Lease
 	Charges        []Charge
 	Payments       []Payment
+	Bills          []Bill
+	BillResponses  []BillResponse
+	Resolved       []string // the keys that needed an operator
 	Faults         []Fault
 	Final          []Record // after the faults, from every node
 	Writes         []int64  // when clients received the acknowledgment of a write
@@ -184,6 +187,7 @@ func (h *History) Write(path string) error {
 		events("rejection", h.Rejections), events("read", h.Reads), events("failed reserve", h.FailedReserves),
 		events("settled", h.Settled), events("lease", h.Leases), events("charge", h.Charges),
 		events("payment", h.Payments), events("fault", h.Faults), events("final read", h.Final),
+		events("bill", h.BillResponses), events("resolved", h.Resolved),
 		events("probe", h.Probes), events("period", h.Periods), events("stall", h.Stalls),
 	} {
 		for _, e := range events {

@@ -10,11 +10,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/chaos/history"
 )
 
-// Fault is something that can go wrong in a cluster.
+// Fault is something that can go wrong in a cluster, or in the service behind it.
 type Fault struct {
 	Name        string // KIND-VARIANT; faults of the same kind are not combined
 	Description string
@@ -90,6 +91,13 @@ var Faults = []Fault{
 	{"damage-log", "a node's log is damaged while it is down", alone, damage(cluster.Log)},
 	{"damage-table", "a node's table is damaged while it is down", alone, damage(cluster.Table)},
 	{"damage-snapshot", "a node's snapshots are damaged while it is down", alone, damage(cluster.Snapshots)},
+
+	{"service-502", "the service responds with 502 before its effect", 0, breakService(billing.ErrorBefore)},
+	{"service-500", "the service responds with 500 after its effect", 0, breakService(billing.ErrorAfter)},
+	{"service-late", "the service responds after the timeout, but within lookup_after", 0, breakService(billing.Late)},
+	{"service-hang", "the service never responds", 0, breakService(billing.Hang)},
+	{"service-overload", "the service gets three times what it can do, and queues", 0, breakService(billing.Overload)},
+	{"service-restart", "the service breaks its connections, and refuses new ones", 0, restartService},
 }
 
 // Named returns the faults with the given names. A name can end in * to select all that begin with

@@ -47,8 +47,9 @@ type Entry struct {
 
 // Shop is the service. It passes all other requests on to the payment provider, because a gateway has one upstream.
 type Shop struct {
-	server *http.Server
-	addr   string
+	handler http.Handler
+	server  *http.Server
+	addr    string
 
 	mu      sync.Mutex
 	ended   *sync.Cond // signals that an operation has ended
@@ -58,36 +59,44 @@ type Shop struct {
 	running []*Entry
 }
 
-// New starts a shop that listens on addr. provider is a base URL. Close stops it.
-func New(addr, provider string) (*Shop, error) {
+// New starts a shop that listens on addr. provider is a base URL, and bills handles /bills/. Close stops it.
+func New(addr, provider string, bills http.Handler) (*Shop, error) {
 	target, err := url.Parse(provider)
 	if err != nil {
 		return nil, fmt.Errorf("starting the shop: %w", err)
 	}
-	listener, err := net.Listen("tcp", addr)
-	if err != nil {
-		return nil, fmt.Errorf("starting the shop: %w", err)
-	}
-	s := &Shop{addr: listener.Addr().String(), byKey: map[string]*Entry{}, byOrder: map[string][]*Entry{}}
+	s := &Shop{addr: addr, byKey: map[string]*Entry{}, byOrder: map[string][]*Entry{}}
 	s.ended = sync.NewCond(&s.mu)
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /orders/{order}/{action}", s.serveOperation)
 	mux.HandleFunc("GET /operations/{key}", s.serveLookup)
 	mux.HandleFunc("GET /orders/{order}/payment", s.serveOrder)
+	mux.Handle("/bills/", bills)
 	mux.Handle("/", &httputil.ReverseProxy{
 		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		Transport:    &http.Transport{DisableKeepAlives: true},
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }, // A gateway would store a 502.
 	})
-	s.server = &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	s.handler = mux
+	return s, s.Start()
+}
+
+// Start starts the shop again after Close, with the same address and ledger.
+func (s *Shop) Start() error {
+	listener, err := net.Listen("tcp", s.addr)
+	if err != nil {
+		return fmt.Errorf("starting the shop: %w", err)
+	}
+	s.addr = listener.Addr().String()
+	s.server = &http.Server{Handler: s.handler, ReadHeaderTimeout: 10 * time.Second}
 	go s.server.Serve(listener)
-	return s, nil
+	return nil
 }
 
 // URL returns the shop's base URL.
 func (s *Shop) URL() string { return "http://" + s.addr }
 
-// Close stops the shop.
+// Close closes the listener and all connections. Running operations continue, as they would at a provider.
 func (s *Shop) Close() { s.server.Close() }
 
 // Ledger waits until no operation is running, and returns all of them in the order in which they began.
