@@ -20,8 +20,8 @@ func isJustified(kind onced.FindingKind) bool {
 	return kind == onced.FindingSlowDisk || kind == onced.FindingOldBytes || kind == onced.FindingCatchUp
 }
 
-// statusAlarms returns the warnings and unmatched requests of a status, and the problems that no fault justifies. It finds the
-// justified problems by assessing a copy that has only what faults change, so any new kind of problem is an alarm.
+// statusAlarms returns the unmatched requests of a status, and the warnings and problems that no fault justifies. It finds the
+// justified ones by assessing a copy that has only what faults change, so any new kind of problem is an alarm.
 func statusAlarms(s onced.ClusterStatus) (alarms []string) {
 	faulty := onced.ClusterStatus{ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, CommitIndex: s.CommitIndex}
 	for _, m := range s.Members {
@@ -31,6 +31,11 @@ func statusAlarms(s onced.ClusterStatus) (alarms []string) {
 		}
 		faulty.Members = append(faulty.Members, m)
 	}
+	for _, w := range s.Warnings {
+		if w.Kind == "breaker" { // A restart of the service can stop any route.
+			faulty.Warnings = append(faulty.Warnings, w)
+		}
+	}
 	faulty.Assess(time.Now())
 	for _, problem := range s.Problems {
 		if !slices.Contains(faulty.Problems, problem) {
@@ -38,7 +43,7 @@ func statusAlarms(s onced.ClusterStatus) (alarms []string) {
 		}
 	}
 	for _, hint := range s.Hints {
-		if strings.HasPrefix(hint, onced.HintWarning) {
+		if strings.HasPrefix(hint, onced.HintWarning) && !slices.Contains(faulty.Hints, hint) {
 			alarms = append(alarms, hint)
 		}
 	}

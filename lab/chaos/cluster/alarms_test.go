@@ -56,6 +56,7 @@ func TestStatusAlarms(t *testing.T) {
 			}},
 			{ID: "n2", Voter: true, Role: "follower", AppliedIndex: 1}, {ID: "n3", Voter: true, Role: "down"},
 		}}
+		s.Warnings = []onced.Warning{{Kind: "breaker", Subject: "POST /bills/{bill}/hold"}}
 		change(&s)
 		s.Assess(time.Now())
 		w := &Watcher{log: func(string) {}, seen: map[string]bool{}}
