@@ -418,7 +418,8 @@ campaign() {
 	esac
 }
 
-check_chaos() { campaign --duration 45s --round 22s --seed 20; }
+# The seed begins with late responses, a damaged log, a paused leader, and a failing disk. A new fault changes that order.
+check_chaos() { campaign --duration 40s --round 20s --seed 643504; }
 
 check_planted() { campaign --prove --seed 12; }
 
