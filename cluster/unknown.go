@@ -141,7 +141,7 @@ func (s *unknownScan) needsOperator(r onced.Record) bool {
 	}
 	hasLookup := incident.HasLookup(r)
 	if route := s.gateways.Find(r.RouteDigest); route != nil {
-		hasLookup = route.Lookup
+		hasLookup = route.Lookup && !r.Subject.HasOrder() // Only an attempt looks an order up.
 	}
 	return !hasLookup || onced.StaysUnknown(max(r.UnknownSince(), protect.MayRunUntil(r)), s.now.Time())
 }

@@ -45,6 +45,7 @@ func TestReportSettlesAnIncident(t *testing.T) {
 	}{
 		{"--dry-run", `order-7  201  {"id":"ch_7"}`, false},
 		{"--remaining charges.csv", "is not a list of keys", false},
+		{"--report charges.csv", "join the files", false},
 		{"--outcome released", "--outcome completed", false},
 		{"--token " + o.gateway, "12 failed", false},
 		{"", "12 settled", true},

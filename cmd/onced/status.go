@@ -309,7 +309,7 @@ func (r *statusReport) printUnknownKeys(w io.Writer) {
 // printGroups prints the keys that wait for an operator. Its commands only list them, because their outcomes can differ.
 func (r *statusReport) printGroups(w io.Writer) {
 	if len(r.UnknownGroups) > 0 {
-		fmt.Fprintln(w, "\nThese groups wait for an operator. Find out what happened, and pass the same flags to onced keys resolve;\n"+
+		fmt.Fprintln(w, "\nThese groups wait for an operator. To settle them from your provider's report,\n"+
 			"see docs/troubleshooting.md#many-keys-are-stuck")
 	}
 	for _, g := range r.UnknownGroups {

@@ -15,8 +15,8 @@ export function showGroups(container, groups = []) {
   container.dataset.state = state;
   container.replaceChildren(groups.length === 0 ? '' : element('section', {class: 'card groups'},
     element('h2', {}, `${plural(groups.reduce((sum, {count}) => sum + count, 0), 'key waits', 'keys wait')} for an operator`),
-    element('p', {class: 'hint'}, 'Each command lists one group. Find out what happened, and pass the same flags to ',
-      element('code', {}, 'onced keys resolve'), '. The numbers can be 10 seconds old.'),
+    element('p', {class: 'hint'}, 'Each command lists one group. To settle it from a provider’s report, pass the same flags to ',
+      element('code', {}, 'onced keys resolve --report'), '. The numbers can be 10 seconds old.'),
     element('ul', {}, groups.map(item))));
 }
 

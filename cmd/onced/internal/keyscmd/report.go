@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 )
@@ -19,7 +21,7 @@ type reportFlags struct {
 	Report    string   `group:"Report" env:"-" and:"report" placeholder:"FILE" help:"Complete the keys in this CSV or JSON Lines file. The response can contain {COLUMN}."`
 	Match     []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
-	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that had no effect."`
+	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as declines and fees."`
 	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
 	Covers    string   `group:"Report" env:"-" and:"list" placeholder:"START,END" help:"Times between which the report is complete."`
 }
@@ -30,12 +32,14 @@ type report struct {
 	app *cli.App
 
 	match, succeeded, failed columnValues
+	start, end               onced.Instant // of --covers
 
 	rows     []*reportRow
 	byID     map[string][]*reportRow // in lowercase
 	selected []onced.Record
 	named    map[onced.ID]bool // the records that a row may mean, unless that row has failed
 	routes   map[string]bool   // the service and the route of the records that the successful rows name
+	unlisted []onced.ID        // the completed records that lack a row, see mustList
 	happened []onced.Record
 	counts   map[string]int // of rows and keys, by their line in the summary
 }
@@ -48,11 +52,20 @@ func (c *keysResolve) newReport(a *cli.App, selected []onced.Record) *report {
 	}
 }
 
-// maxExamples limits the responses and the problems that the command prints.
+// maxExamples limits the responses that the command prints.
 const maxExamples = 10
 
 // checkReport checks the flags, and removes the list of an earlier run.
-func (c *keysResolve) checkReport() error {
+func (c *keysResolve) checkReport(parsed *kong.Context) error {
+	files := 0
+	for _, p := range parsed.Path {
+		if p.Flag != nil && p.Flag.Name == "report" {
+			files++
+		}
+	}
+	if files > 1 { // Only the last one would count.
+		return cli.Refuse(errors.New("--report: join the files into one"))
+	}
 	if c.Match == nil && c.Failed == nil && c.Remaining == "" {
 		return nil
 	}
@@ -65,13 +78,16 @@ func (c *keysResolve) checkReport() error {
 // resolveReport completes those of the selected records that have succeeded according to the report.
 func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.ResolveRequest, selected []onced.Record) error {
 	p := c.newReport(a, selected)
+	if err := p.readPeriod(); err != nil {
+		return cli.Refuse(fmt.Errorf("--covers START,END: %w", err))
+	}
 	if err := p.readRows(request.Response); err != nil {
 		return cli.Refuse(fmt.Errorf("%s: %w", c.Report, err))
 	}
 	if err := p.findRecords(k); err != nil {
 		return err
 	}
-	remaining, err := p.remainingKeys(p.assignRows())
+	remaining, err := p.remainingKeys(k, p.assignRows())
 	if err != nil {
 		return cli.Refuse(fmt.Errorf("--remaining: %w; nothing was changed", err))
 	}

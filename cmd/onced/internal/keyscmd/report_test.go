@@ -2,6 +2,7 @@ package keyscmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -31,6 +32,11 @@ func TestReportDecisions(t *testing.T) {
 	sameOrder := func(c flags, b record) {
 		c.Match, c.Route = []string{"ref={order}"}, "pay"
 		b.Subject.Labels["order"], b.State = "A", onced.StateCompleted
+	}
+	completed := func(status int, at onced.Instant, force bool) func(flags, record) {
+		return func(c flags, b record) {
+			b.State, b.CompletedAt, b.Response, c.Force = onced.StateCompleted, at, &onced.Response{Status: status}, force
+		}
 	}
 	const listed, withheld, ambiguous = "[7] [b] <nil>", "[7] [] <nil>", "is ambiguous"
 	for _, test := range []struct {
@@ -72,6 +78,14 @@ func TestReportDecisions(t *testing.T) {
 		{"erased", "A,paid,1", withheld, func(c flags, b record) { c.Match, b.ErasedAt = []string{"ref={order}"}, noon }},
 		{"step", "", withheld, func(_ flags, b record) { b.Step = &onced.Step{Key: "7"} }},
 		{"two routes", "", "several routes", func(_ flags, b record) { b.Route = "mail" }},
+		{"no route", "", "no route", func(c flags, b record) { c.AllTenants, c.Tenant, b.Tenant, b.Route = false, "bob", "bob", "" }},
+		{"another tenant's row", "", ambiguous, func(c flags, b record) { c.AllTenants, c.Tenant, b.Key, b.Tenant = false, "ann", "7", "bob" }},
+		{"fees", "7,paid,1 b,no,2 ,due,fee", listed, func(c flags, _ record) { c.Failed = append(c.Failed, "id=fee") }},
+		{"a success is missing", "", "seems incomplete", completed(201, noon, false)},
+		{"swapped statuses", "7,paid,1 b,no,2", "seems incomplete", completed(201, noon, false)},
+		{"a free order", "", withheld, completed(201, noon, true)},
+		{"a decline is missing", "", withheld, completed(402, noon, false)},
+		{"a later success is missing", "", withheld, completed(201, noon.Add(2*time.Hour), false)},
 		{"two services", "", withheld, func(_ flags, b record) { b.Service = "other" }},
 		{"earlier", "", withheld, func(_ flags, b record) { b.CreatedAt = noon.Add(-2 * time.Hour) }},
 		{"imported", "", withheld, func(_ flags, b record) { b.Imported = true }},
@@ -98,6 +112,14 @@ func TestReportDecisions(t *testing.T) {
 	}
 }
 
+// oneRecord is a cluster that can only return one record.
+type oneRecord struct {
+	onced.Keeper
+	record onced.Record
+}
+
+func (k oneRecord) Get(context.Context, onced.GetRequest) (onced.Record, error) { return k.record, nil }
+
 // decide describes what the command would do with the records.
 func decide(t *testing.T, c *keysResolve, records []onced.Record) string {
 	var stderr strings.Builder
@@ -107,11 +129,11 @@ func decide(t *testing.T, c *keysResolve, records []onced.Record) string {
 			p.selected = append(p.selected, r)
 		}
 	}
-	if err := p.readRows(&onced.Response{Body: []byte("{id}")}); err != nil {
+	if err := cmp.Or(p.readPeriod(), p.readRows(&onced.Response{Body: []byte("{id}")})); err != nil {
 		return err.Error()
 	}
 	p.compare(records)
-	remaining, err := p.remainingKeys(p.assignRows())
+	remaining, err := p.remainingKeys(oneRecord{record: records[1]}, p.assignRows())
 	keys := func(records []onced.Record) (keys []onced.Key) {
 		for _, r := range records {
 			keys = append(keys, r.Key)

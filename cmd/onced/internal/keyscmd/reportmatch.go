@@ -45,6 +45,9 @@ func (p *report) compare(records []onced.Record) {
 				p.named[r.ID] = true
 			}
 		}
+		if !p.named[r.ID] && p.mustList(r) {
+			p.unlisted = append(p.unlisted, r.ID)
+		}
 	}
 }
 
@@ -99,7 +102,7 @@ func asNumber(text string) string {
 }
 
 // assignRows gives the selected records their responses. It returns the number of unmatched and ambiguous rows, and
-// prints the first ones.
+// prints them.
 func (p *report) assignRows() (problems int) {
 	selected := map[onced.Token]bool{}
 	for _, r := range p.selected {
@@ -109,9 +112,7 @@ func (p *report) assignRows() (problems int) {
 		if problem := p.assign(row, selected); problem != "" {
 			p.counts["rows are unmatched or ambiguous"]++
 			problems++
-			if problems <= maxExamples {
-				fmt.Fprintf(p.app.Stderr, "line %d: %.80q %s\n", row.Line, row.id, problem)
-			}
+			fmt.Fprintf(p.app.Stderr, "line %d: %.80q %s\n", row.Line, row.id, problem)
 		}
 	}
 	p.happened = slices.DeleteFunc(slices.Clone(p.selected), func(r onced.Record) bool { return p.responses[r.ID] == nil })
@@ -122,7 +123,7 @@ func (p *report) assignRows() (problems int) {
 // assign gives the response of a row to its record, or returns what is wrong with the row.
 func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 	if len(row.records) == 0 && !row.Margin {
-		return "matches no key; check --match, or delete the row if it belongs to none"
+		return "matches no key; check --match, or exclude the row with --failed"
 	}
 	if row.response == nil {
 		return ""
@@ -143,7 +144,7 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 		}
 		if earlier, ok := p.responses[r.ID]; ok && !earlier.Equal(row.response) {
 			p.responses[r.ID] = nil
-			return "has succeeded twice; keep the row that retries should receive"
+			return "has succeeded twice; exclude refunds with another --succeeded, or keep the row that retries should receive"
 		}
 		p.responses[r.ID] = row.response
 	}
@@ -155,13 +156,13 @@ func (p *report) competes(r, other onced.Record) bool {
 	switch {
 	case other.ID == r.ID, other.Declined:
 		return false
-	case other.Key == r.Key: // With --tenant or --scope, the operator has said which one the report is about.
-		sameTenant := p.AllTenants || other.Tenant == r.Tenant
-		return sameTenant && inScope(other, p.Scope)
+	case other.Key == r.Key: // With --scope, the operator has said which operation the report is about.
+		return inScope(other, p.Scope)
 	}
 	// Another route can ship or refund the same order. If it pays that order too, the two share a guard.
 	sharesGuard := slices.ContainsFunc(r.Subject.Guards(), func(g onced.Guard) bool {
 		return slices.Contains(other.Subject.Guards(), g)
 	})
-	return sharesGuard || p.Route == "" || other.Route == r.Route
+	anyRoute := p.Route == "" && p.Group == (groupFlag{})
+	return sharesGuard || anyRoute || other.Route == r.Route
 }

@@ -32,14 +32,14 @@ type columnValues map[string][]string
 
 func (v columnValues) columns() []string { return slices.Sorted(maps.Keys(v)) }
 
-// fits reports whether each column has one of its values.
-func (v columnValues) fits(row importer.ReportRow) bool {
+// fitting returns how many of the columns have one of their values.
+func (v columnValues) fitting(row importer.ReportRow) (n int) {
 	for column, values := range v {
-		if !slices.ContainsFunc(values, func(value string) bool { return strings.EqualFold(value, row.Cells[column]) }) {
-			return false
+		if slices.ContainsFunc(values, func(value string) bool { return strings.EqualFold(value, row.Cells[column]) }) {
+			n++
 		}
 	}
-	return len(v) > 0
+	return n
 }
 
 // cells returns what a row has in the columns, each in a line.
@@ -96,11 +96,13 @@ func (p *report) readRows(template *onced.Response) (err error) {
 func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, needed []string) (err error) {
 	for _, source := range rows {
 		row := &reportRow{ReportRow: source, id: p.match.cells(source), records: map[onced.ID]onced.Record{}}
-		succeeded, failed := p.succeeded.fits(source), p.failed.fits(source)
+		succeeded := p.succeeded != nil && p.succeeded.fitting(source) == len(p.succeeded)
+		failed := p.failed.fitting(source) > 0
 		row.Margin = row.Margin && !succeeded
 		succeeded = succeeded || p.succeeded == nil // --succeeded all
 		switch {
 		case row.Margin:
+			p.counts["rows are titles or totals"]++
 		case succeeded && failed:
 			return fmt.Errorf("line %d fits both --succeeded and --failed", row.Line)
 		case failed:
@@ -115,7 +117,7 @@ func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, ne
 				return fmt.Errorf("line %d: %w", row.Line, err)
 			}
 		default:
-			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", p.succeeded.cells(source))]++
+			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", strings.ReplaceAll(p.succeeded.cells(source), "\n", ", "))]++
 		}
 		p.rows = append(p.rows, row)
 		id := strings.ToLower(row.id)

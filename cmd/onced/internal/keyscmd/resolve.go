@@ -29,7 +29,7 @@ type keysResolve struct {
 	cli.ClusterFlags
 	Outcome  string   `required:"" enum:"completed,released" placeholder:"OUTCOME" help:"completed: the operation happened, and retries get the response. released: it did not happen, so a retry runs it."`
 	Reason   string   `required:"" placeholder:"TEXT" help:"Reason for the history and the audit log."`
-	Force    bool     `help:"Settle KEY even if its operation may still be running."`
+	Force    bool     `help:"Settle KEY even if its operation may still be running, or accept a report that seems incomplete."`
 	IfToken  uint64   `placeholder:"N" help:"Settle KEY only if it still has this fencing token, so that a later attempt is not affected. onced keys get shows the token."`
 	Response string   `placeholder:"FILE" help:"Response of a completed operation: {\"status\":201,\"headers\":[[\"Name\",\"value\"]],\"body\":\"...\"}."`
 	Status   int      `placeholder:"N" help:"Status of the response, instead of --response."`
@@ -60,12 +60,12 @@ type manyKeys struct {
 func (*keysResolve) Help() string {
 	return "The exit code is 1 if a record could not be settled. The command is safe to repeat.\n\n" +
 		"--from takes up to 100,000 keys and 64 MiB. You can delete lines from its file.\n\n" +
-		"Repeat --match, --succeeded, or --failed for more columns, which must all fit, and the last two for more values."
+		"A row must fit each column of --match and --succeeded, or any --failed. In JSON, a.b is a nested field."
 }
 
 // Run settles one record or many.
 func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
-	err := errors.Join(c.checkReport(), checkReason(c.Reason), checkScopeFlag(c.Scope), checkTenantFlags(parsed, c.AllTenants), c.checkEmptyFlags(parsed))
+	err := errors.Join(c.checkReport(parsed), checkReason(c.Reason), checkScopeFlag(c.Scope), checkTenantFlags(parsed, c.AllTenants), c.checkEmptyFlags(parsed))
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	request := onced.ResolveRequest{Reason: c.Reason, Force: c.Force, Response: response}
+	request := onced.ResolveRequest{Reason: c.Reason, Force: c.Force && c.Key != nil, Response: response}
 	if c.Key == nil && c.Result != nil && c.Step == "" {
 		return cli.Refuse(errors.New("--result: name the steps that get this result with --step"))
 	}
@@ -199,8 +199,8 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 	switch {
 	case c.Force && c.Key != nil:
 		return cli.Refuse(errors.New("--force: not allowed for a key of the Redis port; wait until its lease ends"))
-	case c.Force:
-		return cli.Refuse(errors.New("--force: only allowed with KEY"))
+	case c.Force && c.Remaining == "":
+		return cli.Refuse(errors.New("--force: only allowed with KEY or --remaining"))
 	case c.IfToken != 0 && c.Key == nil:
 		return cli.Refuse(errors.New("--if-token: only allowed with KEY"))
 	case !c.Yes && !c.DryRun && (c.JSON() || !cli.IsTerminal(a.Stdin)):
@@ -335,12 +335,16 @@ func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
 		(c.Key == nil || string(r.Key) == *c.Key && (c.IfToken == 0 || uint64(r.Token) == c.IfToken)) &&
 		(c.Outcome == "released" || cli.IsMarker(r.Scope) == (c.Value != nil)) &&
 		(c.AllTenants || c.Tenant == "" || r.Tenant == c.Tenant) &&
-		inScope(r, c.Scope) &&
+		c.selectsName(r) &&
 		c.Group.Selects(r) &&
-		(c.Step == "" || r.Step != nil && r.Step.Name == c.Step) &&
 		(c.Route == "" || sameRoute(routeOf(r), c.Route)) &&
-		strings.HasPrefix(string(r.Key), c.Prefix) &&
 		(c.OlderThan == 0 || now.Sub(r.UnknownSince().Time()) >= c.OlderThan) // this machine's clock can be behind
+}
+
+// selectsName reports whether a record fits --scope, --step, and --prefix.
+func (c *keysResolve) selectsName(r onced.Record) bool {
+	isStep := r.Step != nil && r.Step.Name == c.Step
+	return inScope(r, c.Scope) && (c.Step == "" || isStep) && strings.HasPrefix(string(r.Key), c.Prefix)
 }
 
 // review prints the selected records and the number for each route. With --output json, --from can read the output.
