@@ -22,7 +22,7 @@ var warningTexts = map[string]string{
 		"or an operator: return a small, plain value, such as an ID",
 }
 
-const breakerWarning = "the circuit breaker of %q has refused new keys in the last minute, because your service failed or fell behind; " +
+const breakerWarning = "the circuit breaker of %q has refused new keys in the last minute, because your service failed or fell behind for at least one account; " +
 	"it lets them through again by itself; see docs/gateway.md#when-your-service-fails"
 
 // explainWarnings returns the hints for the warnings. They do not affect Health, because any client can send one.

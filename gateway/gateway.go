@@ -199,6 +199,9 @@ func New(c Config, d Deps) (*Gateway, error) {
 // Config returns the configuration in use. The caller must not modify it.
 func (g *Gateway) Config() *Config { return &g.config.Load().source }
 
+// shortTimeout is the timeout below which a queue easily outlasts the default of lookup_after.
+const shortTimeout = 10 * time.Second
+
 // warn logs settings that are allowed but can surprise an operator.
 func (g *Gateway) warn(cfg *activeConfig) {
 	c, s := cfg.source, cfg.Settings
@@ -221,6 +224,9 @@ func (g *Gateway) warn(cfg *activeConfig) {
 	}
 	for i, r := range c.Routes {
 		switch {
+		case r.ProbeAfter == "" && s.Policies[i].Timeout < shortTimeout && (s.Policies[i].CanProbe() || r.Pays != nil):
+			g.Logger.Warn("gateway: lookup_after is as short as the timeout: set it to how long a request can wait and run in "+
+				"your service under overload, or a retry can run twice", "route", r.Match)
 		case s.Policies[i].CanProbe():
 		case r.Probe != "": // Only its old name does not imply the policy.
 			g.Logger.Warn("gateway: probe, the old name of lookup, has no effect without on_unknown: lookup", "route", r.Match)

@@ -130,3 +130,15 @@ func TestNoListenerAfterTheHeaders(t *testing.T) {
 		}
 	})
 }
+
+func TestWarningOfAShortTimeLimit(t *testing.T) {
+	for times, want := range map[[2]Duration]int{{"2s", ""}: 1, {"2s", "2s"}: 0, {"", ""}: 0} {
+		route := with(plainRoute, addLookup)
+		route.Timeout, route.ProbeAfter = times[0], times[1]
+		runTill(t, Config{Routes: []Route{route}}, func(s *till) {
+			if got := s.log.count("as short as the timeout"); got != want {
+				s.t.Errorf("%q: got %d warnings, want %d", times, got, want)
+			}
+		})
+	}
+}

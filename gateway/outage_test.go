@@ -225,6 +225,20 @@ func TestOverloadedService(t *testing.T) {
 	}
 }
 
+// TestSlowerService verifies that refusals end with the first slow response. Until then, the service could also be hanging.
+func TestSlowerService(t *testing.T) {
+	const slow = 20 * time.Second
+	o := outage{rate: 10, lasts: 90 * time.Second, serve: func(at time.Duration, _ string, _ *rand.Rand) (time.Duration, int) {
+		if at < serviceDown {
+			return promptly, http.StatusCreated
+		}
+		return slow, http.StatusCreated
+	}}
+	if d := o.run(t); d.unknown > 0 || d.lastFailure > serviceDown+slow {
+		t.Error("want no failure after the first slow response")
+	}
+}
+
 func TestBreakerLeavesAWorkingServiceAlone(t *testing.T) {
 	lasts := 30 * time.Second
 	if os.Getenv("ONCED_LONG") != "" {

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	minBacklog  = 30      // running attempts, below which a service is never behind
+	minBacklog  = 10      // running attempts, below which a service is never behind
 	maxFinished = 1 << 14 // attempts that a pace remembers
 
 	// A route counts as quick for an hour after ten quick successes in a row.
@@ -22,6 +22,9 @@ type pace struct {
 	finished []time.Time // when the latest attempts ended
 	quickRow int
 	quickAt  time.Time
+	// jump is by how much the first slow attempt after the quick ones was too slow. A queue grows little by little, so a jump
+	// shows that the work itself takes longer.
+	jump time.Duration
 }
 
 // note counts an attempt for which the service has worked. That includes a slow 4xx, such as a declined card.
@@ -35,12 +38,16 @@ func (p *pace) note(a *Attempt, result Result) {
 	if len(p.finished) > maxFinished {
 		p.finished = p.finished[1:]
 	}
-	p.quickRow++
-	if isSlow {
+	switch {
+	case !isSlow:
+		p.quickRow++
+	case p.quickRow >= quickRow:
+		p.quickRow, p.jump = 0, now.Sub(a.startedAt)-a.quickTime()
+	default:
 		p.quickRow = 0
 	}
 	if p.quickRow >= quickRow {
-		p.quickAt = now
+		p.quickAt, p.jump = now, 0
 	}
 }
 
@@ -57,7 +64,7 @@ func (p *pace) hasFinished(n int, period time.Duration) bool {
 func (b *Breaker) isBehind(next *Attempt) bool {
 	patience := next.timeout // On a slow route, a burst looks like a queue.
 	if time.Since(b.pace.quickAt) < quickFor {
-		patience = next.quickTime()
+		patience = min(patience, next.quickTime()+b.pace.jump*3/2)
 	}
 	due := time.Now().Add(-patience)
 	if len(b.open) < minBacklog || b.open[0].startedAt.After(due) {
