@@ -11,10 +11,11 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		var out strings.Builder
 		log, flush := Summarize(slog.New(slog.NewTextHandler(&out, nil)).With("node", "n1"))
 		want := func(lines int, text string) {

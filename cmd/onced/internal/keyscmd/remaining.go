@@ -43,8 +43,11 @@ func (p *report) remainingKeys(k onced.Keeper, problems int) (remaining []onced.
 		}
 		if doubt := p.doubt(r); doubt != "" {
 			p.counts["keys stay unknown, because "+doubt]++
-		} else {
-			remaining = append(remaining, r)
+			continue
+		}
+		remaining = append(remaining, r)
+		if r.CreatedAt > p.newest {
+			p.counts["warning: remaining keys are newer than all rows; check that the report is not cut off"]++
 		}
 	}
 	p.counts[fmt.Sprintf("keys go to %s; they did not run if the report has every operation from %s to %s",
@@ -65,20 +68,25 @@ func (p *report) mustList(r onced.Record) bool {
 // checkComplete returns an error if the report lacks a success that onced has seen. It then probably lacks others too, because it
 // is filtered, cut off, or outdated, or because its statuses were mixed up.
 func (p *report) checkComplete(k onced.Keeper) error {
-	if p.Force {
-		return nil
-	}
+	var missing []onced.ID
 	for _, id := range p.unlisted {
 		r, err := k.Get(p.app.Ctx, onced.GetRequest{ID: id})
 		if err != nil && onced.CodeOf(err) != onced.CodeKeyNotFound {
 			return err
 		}
 		if r.Response != nil && r.Response.Status/100 == 2 {
-			return fmt.Errorf("the report seems incomplete, because it lacks a key that has succeeded (%s); "+
-				"check the export and --failed, or add --force if such keys have no charge", keyCommand("get", id, ""))
+			missing = append(missing, id)
 		}
 	}
-	return nil
+	if len(missing) == 0 {
+		return nil
+	}
+	if p.Force {
+		p.counts["warning: successful keys have no row"] = len(missing)
+		return nil
+	}
+	return fmt.Errorf("the report seems incomplete; successful keys without a row: %d (see %s); "+
+		"check the export and --failed, or add --force if none of them has a charge", len(missing), keyCommand("get", missing[0], ""))
 }
 
 // doubt returns why an operation may have happened although no row completes it, or "".

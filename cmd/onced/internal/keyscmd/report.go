@@ -40,6 +40,7 @@ type report struct {
 	named    map[onced.ID]bool // the records that a row may mean, unless that row has failed
 	routes   map[string]bool   // the service and the route of the records that the successful rows name
 	unlisted []onced.ID        // the completed records that lack a row, see mustList
+	newest   onced.Instant     // the latest first use of a named record
 	happened []onced.Record
 	counts   map[string]int // of rows and keys, by their line in the summary
 }
@@ -64,7 +65,7 @@ func (c *keysResolve) checkReport(parsed *kong.Context) error {
 		}
 	}
 	if files > 1 { // Only the last one would count.
-		return cli.Refuse(errors.New("--report: join the files into one"))
+		return cli.Refuse(errors.New("--report: join the files into one, with one header"))
 	}
 	if c.Match == nil && c.Failed == nil && c.Remaining == "" {
 		return nil

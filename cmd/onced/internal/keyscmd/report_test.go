@@ -83,7 +83,8 @@ func TestReportDecisions(t *testing.T) {
 		{"fees", "7,paid,1 b,no,2 ,due,fee", listed, func(c flags, _ record) { c.Failed = append(c.Failed, "id=fee") }},
 		{"a success is missing", "", "seems incomplete", completed(201, noon, false)},
 		{"swapped statuses", "7,paid,1 b,no,2", "seems incomplete", completed(201, noon, false)},
-		{"a free order", "", withheld, completed(201, noon, true)},
+		{"newer than all rows", "", "1  warning: remaining keys are newer", func(_ flags, b record) { b.CreatedAt++ }},
+		{"a free order", "", "1  warning: successful keys", completed(201, noon, true)},
 		{"a decline is missing", "", withheld, completed(402, noon, false)},
 		{"a later success is missing", "", withheld, completed(201, noon.Add(2*time.Hour), false)},
 		{"two services", "", withheld, func(_ flags, b record) { b.Service = "other" }},
@@ -140,7 +141,7 @@ func decide(t *testing.T, c *keysResolve, records []onced.Record) string {
 		}
 		return keys
 	}
-	return fmt.Sprintln(keys(p.happened), keys(remaining), err, &stderr)
+	return fmt.Sprintln(keys(p.happened), keys(remaining), err, &stderr) + p.summary()
 }
 
 func TestFillResponse(t *testing.T) {

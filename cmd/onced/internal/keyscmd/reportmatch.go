@@ -43,6 +43,7 @@ func (p *report) compare(records []onced.Record) {
 			for _, row := range p.byID[strings.ToLower(id)] {
 				row.records[r.ID] = r
 				p.named[r.ID] = true
+				p.newest = max(p.newest, r.CreatedAt)
 			}
 		}
 		if !p.named[r.ID] && p.mustList(r) {
