@@ -54,6 +54,10 @@ func (u *upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.requests[path] = append(u.requests[path], r.Header)
 	n := len(u.requests[path])
 	u.mu.Unlock()
+	if path == "/bad/gateway" {
+		w.WriteHeader(http.StatusBadGateway)
+		return
+	}
 	if n == 1 && strings.HasPrefix(path, "/slow") {
 		u.slow <- path
 		<-r.Context().Done()

@@ -42,6 +42,7 @@ func TestPrometheus(t *testing.T) {
 		gateway := gatewaySettings(n.Gateway, u.URL,
 			nodes.Settings{"match": "POST /slow/{name}", "timeout": "1s", "max_concurrent": 1, "on_unknown": "probe", "probe": "GET /slow/{key}"},
 			nodes.Settings{"match": "POST /large/{name}", "max_response": "1KiB"},
+			nodes.Settings{"match": "POST /bad/gateway"},
 			nodes.Settings{"match": "POST /only", "fingerprint": nodes.Settings{"only_fields": []string{"body:/id"}}},
 			nodes.Settings{"match": "POST /{path}"})
 		gateway["blobs"] = nodes.Settings{"dir": blobs}
@@ -103,6 +104,10 @@ func causeRareEvents(c *cluster, u *upstream, blobs string) {
 		}
 		return nil
 	})
+
+	for i := range 15 { // The breaker refuses the last ones.
+		post(n.Gateway, "/bad/gateway", fmt.Sprint("bad-", i), "{}")
+	}
 
 	large := "/large/" + strings.Repeat("x", 2000) // The response contains the path.
 	post(n.Gateway, large, "large", "{}")
