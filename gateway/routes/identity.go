@@ -45,7 +45,7 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	return onced.Route{
 		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.AsksInGap() || p.HasPays() && !p.Observes,
 		SharedLookup: s.SharesLookup(p) && !p.HasPays(), RetentionMs: p.LongestRetention().Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
-		TimeoutMs: p.AttemptTime().Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
+		TimeoutMs: p.Timeout.Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
 	}
 }
 
