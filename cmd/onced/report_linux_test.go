@@ -49,7 +49,7 @@ func TestReportSettlesAnIncident(t *testing.T) {
 		{"--outcome released", "--outcome completed", false},
 		{"--token " + o.gateway, "12 failed", false},
 		{"", "12 settled", true},
-		{"--match 'Charge={key}'", "matches no key", false},
+		{"--by 'Charge={key}'", "matches no key", false},
 		{"", "\n0 settled", true},
 	} {
 		out, _ := g.shell(1, command+run.flags)
@@ -77,7 +77,7 @@ func TestReportSettlesOrders(t *testing.T) {
 		}
 	}
 	end, list := awaitReportEnd(t), t.TempDir()+"/keys.json"
-	out := o.run("keys", "resolve", "--tenant=acme", "--report", writeFile(t, report), "--match=metadata.order={order}",
+	out := o.run("keys", "resolve", "--tenant=acme", "--report", writeFile(t, report), "--by=metadata.order={order}",
 		"--succeeded=paid=true", "--outcome=completed", "--reason=r", "--status=201", `--body={"amount":{amount}}`,
 		"--header=Content-Type: application/json", "--covers=2020-01-31 00:00Z,"+end, "--remaining", list, "--yes")
 	if strings.Count(out, "order=A-") != 20 {

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 )
 
 // billReport says what the faults of the service have cost.

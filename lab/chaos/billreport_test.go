@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 )
 
 func TestReportCountsKeysForAnOperator(t *testing.T) {

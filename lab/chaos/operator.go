@@ -8,9 +8,9 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/clients"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 	"github.com/onced/onced/lab/nodes"
 )
 

@@ -4,8 +4,8 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 )
 
 // Billing compares the responses for bills with their charges. final returns a bill at the end of the round.

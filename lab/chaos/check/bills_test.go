@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 )
 
 func TestBilling(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 	"github.com/onced/onced/lab/load"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 	"github.com/onced/onced/lab/load"
 )
 

@@ -31,7 +31,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/provider"
-	"github.com/onced/onced/lab/chaos/billing"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 	"github.com/onced/onced/lab/chaos/shop"
 	"github.com/onced/onced/lab/nodes"
 )
@@ -99,9 +99,10 @@ func New(o Options) (*Cluster, error) {
 	}
 	c.provider, c.close = payments.URL(), payments.Close
 	c.billing = billing.New(o.Seed)
-	if c.shop, err = shop.New(net.JoinHostPort(host, "0"), c.provider, c.billing); err != nil {
+	if c.shop, err = shop.New(net.JoinHostPort(host, "0"), c.provider); err != nil {
 		return c, err
 	}
+	c.shop.Handle("/bills/", c.billing)
 	c.close = func() { c.shop.Close(); payments.Close() }
 	if err := os.WriteFile(c.secretFile(), []byte(rand.Text()+rand.Text()), 0o600); err != nil {
 		return c, err

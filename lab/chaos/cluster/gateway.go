@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/lab/chaos/billing"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 	"github.com/onced/onced/lab/nodes"
 )
 

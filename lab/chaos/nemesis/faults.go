@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced/lab/chaos/billing"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 )
 
 // Fault is something that can go wrong in a cluster, or in the service behind it.

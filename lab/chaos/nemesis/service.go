@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onced/onced/lab/chaos/billing"
+	"github.com/onced/onced/lab/chaos/internal/billing"
 )
 
 func breakService(fault billing.Fault) func(*injection) (effect, error) {

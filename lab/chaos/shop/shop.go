@@ -47,7 +47,7 @@ type Entry struct {
 
 // Shop is the service. It passes all other requests on to the payment provider, because a gateway has one upstream.
 type Shop struct {
-	handler http.Handler
+	handler *http.ServeMux
 	server  *http.Server
 	addr    string
 
@@ -59,8 +59,8 @@ type Shop struct {
 	running []*Entry
 }
 
-// New starts a shop that listens on addr. provider is a base URL, and bills handles /bills/. Close stops it.
-func New(addr, provider string, bills http.Handler) (*Shop, error) {
+// New starts a shop that listens on addr. provider is a base URL. Close stops it.
+func New(addr, provider string) (*Shop, error) {
 	target, err := url.Parse(provider)
 	if err != nil {
 		return nil, fmt.Errorf("starting the shop: %w", err)
@@ -71,7 +71,6 @@ func New(addr, provider string, bills http.Handler) (*Shop, error) {
 	mux.HandleFunc("POST /orders/{order}/{action}", s.serveOperation)
 	mux.HandleFunc("GET /operations/{key}", s.serveLookup)
 	mux.HandleFunc("GET /orders/{order}/payment", s.serveOrder)
-	mux.Handle("/bills/", bills)
 	mux.Handle("/", &httputil.ReverseProxy{
 		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(target) },
 		Transport:    &http.Transport{DisableKeepAlives: true},
@@ -80,6 +79,9 @@ func New(addr, provider string, bills http.Handler) (*Shop, error) {
 	s.handler = mux
 	return s, s.Start()
 }
+
+// Handle adds a route.
+func (s *Shop) Handle(pattern string, h http.Handler) { s.handler.Handle(pattern, h) }
 
 // Start starts the shop again after Close, with the same address and ledger.
 func (s *Shop) Start() error {

@@ -100,7 +100,7 @@ func (p *report) doubt(r onced.Record) string {
 	case p.named[r.ID], p.named[operation]:
 		return "their rows have another status; repeat this with a later report"
 	case p.ids(r, onced.LabelValue) == nil:
-		return "they lack a label of --match"
+		return "they lack a label of --by"
 	case !p.routes[r.Service+r.Route]:
 		return "no successful row belongs to their route"
 	case r.CreatedAt < p.start, incident.MayBeOlder(r):

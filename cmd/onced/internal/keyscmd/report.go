@@ -19,7 +19,7 @@ import (
 // reportFlags describe one file, so they do not come from the environment.
 type reportFlags struct {
 	Report    string   `group:"Report" env:"-" and:"report" placeholder:"FILE" help:"Complete the keys in this CSV or JSON Lines file. The response can contain {COLUMN}."`
-	Match     []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
+	By        []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
 	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as declines and fees."`
 	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
@@ -67,7 +67,7 @@ func (c *keysResolve) checkReport(parsed *kong.Context) error {
 	if files > 1 { // Only the last one would count.
 		return cli.Refuse(errors.New("--report: join the files into one, with one header"))
 	}
-	if c.Match == nil && c.Failed == nil && c.Remaining == "" {
+	if c.By == nil && c.Failed == nil && c.Remaining == "" {
 		return nil
 	}
 	if c.Report == "" || c.Outcome != "completed" || c.Key != nil || c.From != "" || c.Value != nil {

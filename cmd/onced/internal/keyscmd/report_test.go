@@ -30,7 +30,7 @@ func TestReportDecisions(t *testing.T) {
 		}
 	}
 	sameOrder := func(c flags, b record) {
-		c.Match, c.Route = []string{"ref={order}"}, "pay"
+		c.By, c.Route = []string{"ref={order}"}, "pay"
 		b.Subject.Labels["order"], b.State = "A", onced.StateCompleted
 	}
 	completed := func(status int, at onced.Instant, force bool) func(flags, record) {
@@ -63,7 +63,7 @@ func TestReportDecisions(t *testing.T) {
 		{"two tenants", "", ambiguous, func(_ flags, b record) { b.Key, b.Tenant = "7", "bob" }},
 		{"two scopes", "", ambiguous, func(_ flags, b record) { b.Key, b.Scope = "7", "s" }},
 		{"tenant in the row", "ann:7,paid,1", "[7] [7]", func(c flags, b record) {
-			b.Key, b.Tenant, c.Match = "7", "bob", []string{"ref={tenant}:{key}"}
+			b.Key, b.Tenant, c.By = "7", "bob", []string{"ref={tenant}:{key}"}
 		}},
 		{"plain ID", "e1,paid,1", "] [7] <nil>", func(_ flags, b record) { b.Key, b.Scope = derived.Key(`"e1"`), "body:/id" }},
 		{"completed", "b,paid,1", "[] [7]", func(_ flags, b record) { b.State = onced.StateCompleted }},
@@ -74,8 +74,8 @@ func TestReportDecisions(t *testing.T) {
 			sameOrder(c, b)
 			b.Route, b.Subject.Pays.Name = "refund", "refund"
 		}},
-		{"no order", "A,paid,1", withheld, func(c flags, b record) { c.Match, b.Subject = []string{"ref={order}"}, nil }},
-		{"erased", "A,paid,1", withheld, func(c flags, b record) { c.Match, b.ErasedAt = []string{"ref={order}"}, noon }},
+		{"no order", "A,paid,1", withheld, func(c flags, b record) { c.By, b.Subject = []string{"ref={order}"}, nil }},
+		{"erased", "A,paid,1", withheld, func(c flags, b record) { c.By, b.ErasedAt = []string{"ref={order}"}, noon }},
 		{"step", "", withheld, func(_ flags, b record) { b.Step = &onced.Step{Key: "7"} }},
 		{"two routes", "", "several routes", func(_ flags, b record) { b.Route = "mail" }},
 		{"no route", "", "no route", func(c flags, b record) { c.AllTenants, c.Tenant, b.Tenant, b.Route = false, "bob", "bob", "" }},
@@ -100,7 +100,7 @@ func TestReportDecisions(t *testing.T) {
 	} {
 		c := &keysResolve{manyKeys: manyKeys{AllTenants: true}, reportFlags: reportFlags{
 			Report: writeFile(t, strings.ReplaceAll("ref,status,id "+cmp.Or(test.rows, "7,paid,1"), " ", "\n")),
-			Match:  []string{"ref={key}"}, Succeeded: []string{"status=paid"}, Failed: []string{"status=no"},
+			By:     []string{"ref={key}"}, Succeeded: []string{"status=paid"}, Failed: []string{"status=no"},
 			Remaining: "list", Covers: "2020-01-31 11:00 UTC, 2020-01-31 14:00+01",
 		}}
 		records := []onced.Record{unknown(1, "7", "A"), unknown(2, "b", "B")}

@@ -52,7 +52,7 @@ func (p *report) compare(records []onced.Record) {
 	}
 }
 
-// ids returns what the row of a record can have in the columns of --match, if spell is applied to each cell. It returns
+// ids returns what the row of a record can have in the columns of --by, if spell is applied to each cell. It returns
 // nil if the record lacks a label.
 func (p *report) ids(r onced.Record, spell func(string) string) (ids []string) {
 	values := map[string]string{}
@@ -124,7 +124,7 @@ func (p *report) assignRows() (problems int) {
 // assign gives the response of a row to its record, or returns what is wrong with the row.
 func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 	if len(row.records) == 0 && !row.Margin {
-		return "matches no key; check --match, or exclude the row with --failed"
+		return "matches no key; check --by, or exclude the row with --failed"
 	}
 	if row.response == nil {
 		return ""
@@ -137,7 +137,7 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 		}
 		for _, other := range row.records {
 			if p.competes(r, other) {
-				return "is ambiguous; add a --match, or first settle this key: " + keyCommand("get", r.ID, "")
+				return "is ambiguous; add a --by, or first settle this key: " + keyCommand("get", r.ID, "")
 			}
 		}
 		if !slices.Contains(p.ids(r, onced.LabelValue), row.id) {

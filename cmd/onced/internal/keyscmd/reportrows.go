@@ -22,7 +22,7 @@ import (
 // reportRow is a row whose operation has succeeded, or may have.
 type reportRow struct {
 	importer.ReportRow
-	id       string                    // the cells of --match
+	id       string                    // the cells of --by
 	response *onced.Response           // nil unless it has succeeded
 	records  map[onced.ID]onced.Record // that it may mean
 }
@@ -66,7 +66,7 @@ func (p *report) readRows(template *onced.Response) (err error) {
 		}
 		return values
 	}
-	p.match, p.failed = parse(p.Match), parse(p.Failed)
+	p.match, p.failed = parse(p.By), parse(p.Failed)
 	if !slices.Equal(p.Succeeded, []string{"all"}) {
 		p.succeeded = parse(p.Succeeded)
 	}
