@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // startStreams starts a service whose responses never end, except that /download ends when finish is closed.
@@ -60,6 +61,7 @@ func openResponse(t *testing.T, url string, header http.Header) io.Reader {
 // TestStopWithOpenStreams stops each command with a WebSocket, an idle event stream, and one that its client does not
 // read. A download must outlast the streams.
 func TestStopWithOpenStreams(t *testing.T) {
+	testenv.Processes(t)
 	t.Parallel()
 	route := nodes.Settings{"match": "POST /charge"}
 	for command, start := range map[string]func(*testing.T, string) *nodes.Node{
