@@ -90,6 +90,9 @@ func (f *fixture) start(node Node, maxWaiting int64) {
 	var running sync.WaitGroup
 	running.Go(func() { n.Run(ctx) })
 	f.notifier, f.stop = n, func() { cancel(); running.Wait() }
+	// Tests wait for whole ticks, so from here on they act between two runs of the loops. Virtual time does not order what
+	// happens at one instant: a loop could read a record before the test changes it, and act on it afterward.
+	time.Sleep(tick / 2)
 }
 
 // RoundTrip is the receiver.
