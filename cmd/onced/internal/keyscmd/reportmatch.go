@@ -52,8 +52,8 @@ func (p *report) compare(records []onced.Record) {
 	}
 }
 
-// ids returns what the row of a record can have in the columns of --by, if spell is applied to each cell. It returns
-// nil if the record lacks a label.
+// ids returns the IDs under which a report can list a record. An ID consists of the cells of --by, each normalized
+// by spell. The result is nil if the record lacks a label that --by needs.
 func (p *report) ids(r onced.Record, spell func(string) string) (ids []string) {
 	values := map[string]string{}
 	if r.Subject != nil && r.ErasedAt == 0 {

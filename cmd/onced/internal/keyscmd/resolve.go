@@ -60,7 +60,8 @@ type manyKeys struct {
 func (*keysResolve) Help() string {
 	return "The exit code is 1 if a record could not be settled. The command is safe to repeat.\n\n" +
 		"--from takes up to 100,000 keys and 64 MiB. You can delete lines from its file.\n\n" +
-		"A row must fit each column of --by and --succeeded, or any --failed. In JSON, a.b is a nested field."
+		"A row of a report completes a key if it matches in every column of --by and --succeeded. " +
+		"One match of --failed marks a row as failed. In JSON, a.b is a nested field."
 }
 
 // Run settles one record or many.
