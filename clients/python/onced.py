@@ -179,37 +179,6 @@ def _shared(create, *args):
     return _process.get(create) or _process.setdefault(create, create(*args))
 
 
-async def _in_thread(function, *args, if_canceled=None, **options):
-    """Runs a function in a thread. It continues if the caller is canceled. Its result is then passed to if_canceled."""
-    loop, context, future = asyncio.get_running_loop(), contextvars.copy_context(), Future()
-
-    def run():
-        try:
-            future.set_result(context.run(function, *args, **options))
-        except BaseException as error:
-            future.set_exception(error)
-
-    def submit(function):
-        # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to
-        # the number of threads. They start when they are needed.
-        try:
-            _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
-        except RuntimeError:
-            if not threading.main_thread().is_alive():  # The process is ending.
-                raise
-            # The operating system allows no more threads at the moment. The function stays in the queue. Another call of
-            # submit, with a function that does nothing, tries again to start a thread.
-            loop.call_later(0.1, submit, int)
-
-    submit(run)
-    try:
-        return await asyncio.shield(asyncio.wrap_future(future))
-    except asyncio.CancelledError:
-        if if_canceled:
-            _in_background(lambda: future.exception() or if_canceled(future.result()))
-        raise
-
-
 async def _awaited(value: Any) -> Any:
     """Returns a value, or its result if it is awaitable."""
     while inspect.isawaitable(value):
@@ -410,6 +379,514 @@ MAX_DECOMPRESSED = 32 << 20  # bytes to which stored data is decompressed at mos
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Headers, and responses as the cluster stores them.
+
+
+def _values(headers, name) -> list:
+    """Returns the values of all lines of a header, whose name is given in lower case."""
+    return [value for header, value in headers if header.lower() == name]
+
+
+def _end_to_end(headers) -> list:
+    """Leaves out headers that are only for one connection, and those that the middleware sets itself."""
+    left_out = {"connection", "proxy-connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade",
+                "proxy-authenticate", "proxy-authorization", "content-length", "onced-outcome"}
+    left_out.update(name.strip().lower() for line in _values(headers, "connection") for name in line.split(","))
+    return [header for header in headers if header[0].lower() not in left_out]
+
+
+def _readable(headers: list, body: bytes, accepted: str | None) -> tuple[list, bytes]:
+    """Returns a stored response in a coding that the given Accept-Encoding allows, or raises ValueError."""
+    codings = re.findall(r"[^\s,]+", ",".join(_values(headers, "content-encoding")).lower())
+    weights = {name: weight or "1" for name, weight in
+               re.findall(r"([^\s,;]+)(?:\s*;\s*q=([0-9.]+))?", (accepted or "").lower())}
+    codings = [coding for coding in codings if coding != "identity"]
+    if not body or all(weights.get(coding, weights.get("*", "0")).strip("0.") for coding in codings):
+        return headers, body
+    if set(codings) <= {"gzip", "x-gzip", "deflate"}:
+        with contextlib.suppress(ValueError):
+            plain = functools.reduce(lambda data, _: _decompress(data), codings, body)
+            return [header for header in headers if header[0].lower() != "content-encoding"], plain
+    if accepted is None:  # Such a client accepts any coding (RFC 9110), although many cannot read them.
+        return headers, body
+    raise ValueError(f"its response can only be replayed with Accept-Encoding: {', '.join(codings)}")
+
+
+def _decompress(data: bytes) -> bytes:
+    """Decompresses gzip, zlib, or raw deflate data. Raises ValueError if it is invalid or exceeds MAX_DECOMPRESSED."""
+    for bits in zlib.MAX_WBITS + 32, -zlib.MAX_WBITS:  # with and without a header
+        rest, plain = data, bytearray()
+        with contextlib.suppress(zlib.error):
+            while len(plain) < MAX_DECOMPRESSED:  # gzip can have several members.
+                stream = zlib.decompressobj(bits)
+                plain += stream.decompress(rest, MAX_DECOMPRESSED - len(plain))
+                rest = stream.unused_data
+                if not stream.eof:
+                    break
+                if not rest:
+                    return bytes(plain)
+    raise ValueError("the compressed data is invalid or too large")
+
+
+def _markers(replayed, expires=None) -> list:
+    markers = [("idempotency-replayed", "true" if replayed else "false")]
+    return markers + [("idempotency-expires", expires)] if expires else markers
+
+
+def _encode_response(status, headers, body) -> dict:
+    """Returns a response as JSON for the API. If the body is None, it is not kept."""
+
+    def encode(data):
+        try:
+            return data.decode(), []
+        except UnicodeDecodeError:
+            return base64.b64encode(data).decode(), ["base64"]
+
+    lines = []
+    for name, value in headers:
+        text, encoding = encode(value.encode("latin-1"))
+        lines.append([name, text, *encoding])
+    if body is None:
+        return {"status": status, "headers": lines, "body_omitted": True}
+    text, encoding = encode(body)
+    return {"status": status, "headers": lines, "body_base64" if encoding else "body": text}
+
+
+def _decode_response(response) -> tuple:
+    """Returns the status, the headers, and the body, which is None if it was not kept."""
+    headers = [(name, (base64.b64decode(value) if encoding else value.encode()).decode("latin-1"))
+               for name, value, *encoding in response["headers"]]
+    body = base64.b64decode(response["body_base64"]) if "body_base64" in response else response.get("body", "").encode()
+    return response["status"], headers, None if response.get("body_omitted") else body
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Fingerprints of requests.
+
+_KEYED_DIGEST = hmac.new(hmac.digest(b"", b"onced gateway fingerprint v1", "sha256"), digestmod=hashlib.sha256)
+
+
+def fingerprint(method: str, path: str, query: str, headers, body: bytes, sort_form: bool = False) -> str:
+    """Returns a digest of a request. It is equal for two requests with the same meaning, also if the gateway or a
+    client for another language computes it. The path is escaped. Text contains one character for each byte. With
+    sort_form, the order of different form fields does not matter."""
+    out = _KEYED_DIGEST.copy()
+    content_type, coding = _values(headers, "content-type"), "".join(_values(headers, "content-encoding")[:1])
+    kind, parameters = _parse_media_type(content_type)
+    boundary = parameters.get("boundary", "")
+    content = None
+    if not coding and (kind in ("application/json", "text/json") or kind.endswith("+json")):
+        canonical = _canonical_json(body)
+        content = canonical and _field("json", canonical)
+    elif not coding:
+        form = _form_fields(content_type, body) if sort_form else None
+        if form:
+            content = _encode_parts("form", sorted(form, key=_order_group))
+        elif kind.startswith("multipart/") and (parts := _split_parts(body, boundary)):
+            content = _encode_parts("multipart", parts)
+        if content and "boundary" in parameters:
+            del parameters["boundary"]
+    if kind:
+        if "charset" in parameters:
+            parameters["charset"] = parameters["charset"].lower()
+        media = _field("media", kind, *(text for item in sorted(parameters.items()) for text in item))
+    else:
+        media = _field("content-type", *content_type)
+    out.update(_field("method", method) + _field("path", path) + _field("query", *_sorted_query(query)) + media)
+    out.update(content or _field("coding", coding) + _field("bytes", body))
+    return "f1:" + _base64url(out.digest())
+
+
+def _base64url(data) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+def _field(label, *values) -> bytes:
+    """Encodes values so that different lists never have the same encoding."""
+    return _part(label) + _number(len(values)) + b"".join(map(_part, values))
+
+
+def _part(data) -> bytes:
+    data = data.encode("latin-1") if isinstance(data, str) else data
+    return _number(len(data)) + data
+
+
+@functools.lru_cache(1024)
+def _number(n) -> bytes:
+    out = bytearray()
+    while n >= 128:
+        out.append(n & 127 | 128)
+        n >>= 7
+    out.append(n)
+    return bytes(out)
+
+
+def _sorted_query(query) -> list[str]:
+    """Returns the parameters sorted by name, as they were sent. Parameters of the same name keep their order."""
+
+    def name(text):
+        name = text.partition("=")[0]
+        if re.search("%(?![0-9a-fA-F]{2})", name):
+            return name.lower().encode()
+        return unquote_to_bytes(name.replace("+", " ")).decode("utf-8", "replace").lower().encode()
+
+    return sorted(query.split("&"), key=name) if query else []
+
+
+_TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
+_QUOTED = r'"((?:\\[()<>@,;:\\"/\[\]?=]|[^"\\\r\n]|\\(?![()<>@,;:\\"/\[\]?=]))*)"'
+_PARAMETER = re.compile(rf"\s*;\s*({_TOKEN})\s*=\s*(?:({_TOKEN})|{_QUOTED})")
+
+
+def _parse_media_type(lines) -> tuple[str, dict[str, str]]:
+    """Returns the type in lower case and its parameters, or "" if the header is missing or invalid."""
+    kind, _, _ = (lines[0] if len(lines) == 1 else "").partition(";")
+    rest = lines[0][len(kind):] if kind else ""
+    kind = kind.strip().lower()
+    if not re.fullmatch(f"{_TOKEN}(/{_TOKEN})?", kind):
+        return "", {}
+    parameters = {}
+    while rest.strip() not in ("", ";"):
+        found = _PARAMETER.match(rest)
+        if not found:
+            return "", {}
+        name, value = found[1].lower(), found[2] or re.sub(r'\\([()<>@,;:\\"/\[\]?=])', r"\1", found[3] or "")
+        if parameters.setdefault(name, value) != value:
+            return "", {}
+        rest = rest[found.end():]
+    return kind, parameters
+
+
+class _Number(str):
+    """A number in JSON, as written."""
+
+
+def _canonical_json(body) -> bytes | None:
+    """Returns an encoding that is the same for two texts with the same meaning. Returns None if the body is not valid
+    JSON, repeats a member, or is nested too deeply."""
+
+    def encode(value, depth):
+        if depth > 128:
+            raise ValueError("nested too deeply")
+        if isinstance(value, _Number):
+            return b"n" + _part(value)
+        if isinstance(value, str):
+            return b"s" + _part(value.encode())
+        if isinstance(value, list):
+            return b"[" + _number(len(value)) + b"".join(encode(element, depth + 1) for element in value)
+        if isinstance(value, tuple):  # the members of an object
+            members = sorted((name.encode(), member) for name, member in value)
+            encoded = (_part(name) + encode(member, depth + 1) for name, member in members)
+            return b"{" + _number(len(members)) + b"".join(encoded)
+        return {True: b"t", False: b"f", None: b"z"}[value]
+
+    def members(pairs):
+        if len({name for name, _ in pairs}) < len(pairs):
+            raise ValueError("repeated member")
+        return tuple(pairs)
+
+    def reject(constant):
+        raise ValueError(constant)  # such as NaN
+
+    try:
+        return encode(json.loads(body.decode(), parse_int=_Number, parse_float=_Number, parse_constant=reject,
+                                 object_pairs_hook=members), 0)
+    except (ValueError, RecursionError):
+        return None
+
+
+class _Part(NamedTuple):
+    """A part of a multipart body, or a field of a URL-encoded form, whose content is NAME=VALUE as it was sent."""
+
+    content: bytes
+    head: bytes = b""
+    headers: tuple = ()  # names and values, sorted by name
+    name: bytes = b""  # of a field
+
+
+_MAX_FORM_FIELDS = 10_000
+_MAX_PART_HEAD = 8 << 10
+_PART_NAME = re.compile(rb'(?im)^content-disposition:[ \t]*form-data(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*'
+                        rb'name=(?:"([^"\r\n]*)"|([^;\t\n\f\r "]+))')
+_PART_FILE = re.compile(rb'(?im)^content-disposition:(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*filename\*?=')
+
+
+def _form_type(types: list[str]) -> str | None:
+    """Returns "application" if the lines of a Content-Type announce a URL-encoded form, or "multipart"."""
+    kinds = (re.split("[;,]", line)[0].strip().lower() for line in types)
+    forms = "application/x-www-form-urlencoded", "multipart/form-data"
+    return next((kind.partition("/")[0] for kind in kinds if kind in forms), None)
+
+
+def _form_fields(types: list[str], body: bytes) -> list[_Part] | None:
+    """Returns the fields of a form, or None if the body is anything else."""
+    kind = _form_type(types)
+    if kind == "multipart":
+        parts = _split_parts(body, _parse_media_type(types)[1].get("boundary", ""))
+        if not parts or len(parts) > _MAX_FORM_FIELDS:
+            return None
+        names = (_PART_NAME.search(part.head[:_MAX_PART_HEAD]) for part in parts)
+        return [part._replace(name=name[1] or name[2] or b"") if name else part for part, name in zip(parts, names)]
+    # curl sends JSON and XML with the type of a form by default.
+    if not kind or not body or re.match(rb"[ \t\r\n]*[{\[]|<", body) or body.count(b"&") >= _MAX_FORM_FIELDS:
+        return None
+    return [_Part(pair, name=_unescape(pair.partition(b"=")[0])) for pair in body.split(b"&")]
+
+
+def _unescape(text: bytes) -> bytes:
+    """Decodes a name or a value of a form. A malformed one stays as it is."""
+    return text if re.search(rb"%(?![0-9a-fA-F]{2})", text) else unquote_to_bytes(text.replace(b"+", b" "))
+
+
+def _order_group(field: _Part) -> bytes:
+    """Returns a text that is equal for names whose order can matter to a service, such as items[][id] and
+    items[][count]. As in Go, each byte of invalid UTF-8 counts as U+FFFD."""
+    name = re.sub(rb"[. ]", b"_", field.name.partition(b"[]")[0].lower())
+    return re.sub("[\udc80-\udcff]", "\ufffd", name.decode(errors="surrogateescape")).encode()
+
+
+def _encode_parts(label: str, parts: list[_Part]) -> bytes:
+    encoded = (_field("part", *part.headers) + _field("content", part.content) for part in parts)
+    return _field(label) + _number(len(parts)) + b"".join(encoded)
+
+
+def _split_parts(body: bytes, boundary: str) -> list[_Part] | None:
+    """Returns the parts of a multipart body, or None if it contains anything else."""
+    start, delimiter = f"--{boundary}\r\n".encode("latin-1"), f"\r\n--{boundary}".encode("latin-1")
+    if not boundary or not body.startswith(start):
+        return None
+    sections = body[len(start):].split(delimiter)
+    if len(sections) < 2 or sections.pop() not in (b"--", b"--\r\n"):
+        return None
+    parts = []
+    for index, section in enumerate(sections):
+        if index > 0:
+            if not section.startswith(b"\r\n"):
+                return None
+            section = section[2:]
+        head, separator, content = section.partition(b"\r\n\r\n")
+        if section.startswith(b"\r\n"):  # no headers
+            head, separator, content = b"", b"\r\n", section[2:]
+        headers = [line.partition(b":") for line in head.split(b"\r\n")] if head else []
+        if not separator or any(not colon or not name or re.search(rb"[ \t]", name) or re.search(rb"[\r\n\0]", value)
+                                for name, colon, value in headers):
+            return None
+        headers = [(name.lower(), value.strip(b" \t")) for name, _, value in headers]
+        headers.sort(key=lambda header: header[0])
+        parts.append(_Part(content, head, tuple(text for header in headers for text in header)))
+    return parts
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Keys and accounts.
+
+
+def _is_anonymous(account: Any) -> bool:
+    """Reports whether a value is a framework's user for clients that are not logged in."""
+    return getattr(account, "is_anonymous", None) is True or getattr(account, "is_authenticated", None) is False
+
+
+def _is_nobody(account: Any) -> bool:
+    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
+    return account is False or account in (None, "") or _is_anonymous(account)
+
+
+def _account_name(account: Any) -> str:
+    """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
+    name = str(account)
+    if type(account) in (str, int) and " at 0x" not in name:
+        return name
+    vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
+    kinds = bool, Mapping, set, frozenset, type, BaseException, Awaitable, Iterator, Future, functools.partial
+    if vague or isinstance(account, kinds) or inspect.isroutine(account) or _is_anonymous(account):
+        kind = account.__class__.__name__  # of the object behind a lazy proxy
+        what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
+        raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
+    return name
+
+
+def tenant_of(account: str) -> str:
+    """Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added."""
+    if re.fullmatch("[A-Za-z0-9._:@-]{1,128}", account) and not re.search("@[A-Za-z0-9_-]{22}$", account):
+        return account
+    digest = hashlib.sha256(f"onced account v1 {account}".encode()).digest()
+    return re.sub("[^A-Za-z0-9._:@-]", "_", account)[:105] + "@" + base64.urlsafe_b64encode(digest[:16]).decode().rstrip("=")
+
+
+def parse_key(lines: list[str]) -> str:
+    """Returns the key of a request, given the values of all Idempotency-Key lines (section 4 of the specification)."""
+    if not lines:
+        raise OncedError("idempotency_key_required", "the request has no Idempotency-Key header")
+    if len(lines) > 1:
+        raise OncedError("idempotency_key_invalid", f"the request has {len(lines)} Idempotency-Key headers; send one")
+    value = lines[0].strip(" \t")
+    key = value
+    if value.startswith('"'):
+        if not re.fullmatch(r'"([^"\\]|\\["\\])*"', value):
+            raise OncedError("idempotency_key_invalid", "the quoted key is invalid; expected one closing quote, and "
+                             r'only the escapes \" and \\')
+        key = re.sub(r"\\(.)", r"\1", value[1:-1])
+    elif "," in value or " " in value:
+        raise OncedError("idempotency_key_invalid", "a key that contains a comma or a space must be quoted")
+    if not re.fullmatch(r"[ -~]{1,191}", key) or key != key.strip(" "):
+        raise OncedError("idempotency_key_invalid", "expected a key with 1 to 191 printable ASCII characters that does "
+                         "not begin or end with a space")
+    return key
+
+
+def _text_of_id(found: Any) -> str:
+    """Returns the text of the key function's result. Raises an error if different IDs could have this text."""
+    expected = "; expected a string or an integer"
+    if isinstance(found, UUID):
+        return str(found)
+    if isinstance(found, float) and not (found.is_integer() and abs(found) < 2 ** 53):
+        problem = "a fraction or an imprecise number" + expected
+    elif isinstance(found, (int, float)) and not isinstance(found, bool):
+        return str(int(found))
+    elif not isinstance(found, str):
+        problem = f"of the type {type(found).__name__}{expected}"
+    elif re.search("[\ud800-\udfff\ufffd]", found):  # Parsers replace invalid bytes with U+FFFD.
+        problem = "not valid Unicode"
+    elif found.strip(" \t") != found:  # All clients would share a blank field of a form.
+        problem = "padded with spaces"
+    elif "[object Object]" in found:
+        problem = "the text of an object" + expected
+    elif re.match(r"(?:undefined|null|None|nil|NaN|<no value>)\Z|\{\{|\$\{|<%|<\?", found):
+        problem = "a placeholder, which all operations would share"
+    else:
+        return found.encode().decode()  # For a member of an enum, str would return its name.
+    raise OncedError("idempotency_key_invalid", f"the key is {problem}")
+
+
+def _plain_key(text: str) -> str:
+    """Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
+    replaced by a digest. The Go package derived is the reference."""
+    def is_valid(key: str) -> bool:
+        return len(key) <= 191 and bool(re.fullmatch(r'(?!")[!-+\--~]+', key))
+
+    def is_encoded(key: str) -> bool:
+        head = re.match("(0|[1-9][0-9]*):", key)
+        end = head.end() + int(head[1]) if head else len(key) + 1
+        return end == len(key) or end < len(key) and is_encoded(key[end:])
+
+    if is_valid(text) and not text.startswith("sha256:") and not is_encoded(text):
+        return text
+    joined = f"{len(text.encode())}:{text}"
+    return joined if is_valid(joined) else "sha256:" + _base64url(hashlib.sha256(joined.encode()).digest())
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# One exchange of HTTP/1.1. With http.client, parsing the headers would be the most expensive part of a call.
+#
+# Bytes that remained on a connection would become the response to another customer's call. A connection is therefore
+# used again only if its response has exactly one valid length, and nothing follows it.
+
+_MAX_HEAD = 64 << 10  # bytes, also of the lines between chunks
+_VALID_HEAD = re.compile(r"HTTP/1\.[01] (?!101)[1-5][0-9][0-9](?: [\t -\xff]*)?"  # the status line
+                         r"(?:\r\n[-\w!#$%&'*+.^`|~]+:[\t -\xff]*)*", re.ASCII)
+_VALID_LENGTH = re.compile("[0-9]{1,12}")
+_CHUNK_LINE = re.compile(rb"([0-9a-fA-F]{1,8})(?:;[^\r\n]*)?")
+
+
+def _request_bytes(method: str, path: str, headers: dict[str, str], body: bytes | None) -> bytes:
+    """Returns a request. Its path is already escaped."""
+    lines = [f"{method} {path} HTTP/1.1", "Accept-Encoding: identity"]
+    for name, value in headers.items():
+        if "\r" in value or "\n" in value:
+            raise ValueError(f"the header {name} contains a line break")
+        lines.append(f"{name}: {value}")
+    if body:
+        lines.append(f"Content-Length: {len(body)}")
+    return "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + (body or b"")
+
+
+def _malformed(part: str) -> Exception:
+    return http.client.HTTPException(f"the response has an invalid {part}")
+
+
+class _Incoming:
+    """Reads a response. The names of its headers are in lower case."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self.sock = sock
+        self.unread = bytearray()
+        self.read_head()
+        while self.status < 200:  # an interim response
+            self.read_head()
+        self.body = bytes(self.read_body())
+        if self.unread or "close" in self.headers.get("connection", "").lower():
+            self.is_reusable = False
+
+    def read_head(self) -> None:
+        head = self.take_until(b"\r\n\r\n").decode("latin-1")
+        if not _VALID_HEAD.fullmatch(head):
+            raise _malformed("head")
+        first, *lines = head.split("\r\n")
+        self.status = int(first[9:12])
+        self.is_reusable = first.startswith("HTTP/1.1")
+        self.headers: dict[str, str] = {}
+        for line in lines:
+            name, _, value = line.partition(":")
+            name, value = name.lower(), value.strip(" \t")
+            if name in self.headers and name in ("content-length", "transfer-encoding", "connection"):
+                self.headers[name] += ", " + value
+            self.headers.setdefault(name, value)
+
+    def read_body(self) -> bytearray:
+        length = self.headers.get("content-length")
+        coding = self.headers.get("transfer-encoding")
+        if self.status in (204, 304):
+            if (length, coding) != (None, None):  # A body may follow nevertheless.
+                self.is_reusable = False
+            return bytearray()
+        if coding is not None:
+            if coding.lower() != "chunked" or length is not None:
+                raise _malformed("Transfer-Encoding")
+            return self.read_chunks()
+        if length is not None:
+            if not _VALID_LENGTH.fullmatch(length):
+                raise _malformed("Content-Length")
+            return self.take(int(length))
+        self.is_reusable = False
+        while data := self.sock.recv(_MAX_HEAD):
+            self.unread += data
+        return self.unread
+
+    def read_chunks(self) -> bytearray:
+        body = bytearray()
+        while line := _CHUNK_LINE.fullmatch(self.take_until(b"\r\n")):
+            size = int(line[1], 16)
+            if not size:
+                if self.take(2) != b"\r\n":  # Trailers follow, which nothing needs.
+                    self.is_reusable = False
+                return body
+            body += self.take(size)
+            if self.take(2) != b"\r\n":
+                break
+        raise _malformed("chunk")
+
+    def take_until(self, end: bytes) -> bytearray:
+        while (size := self.unread.find(end)) < 0:
+            if len(self.unread) > _MAX_HEAD:
+                raise _malformed("line")
+            self.receive()
+        return self.take(size + len(end))[:size]
+
+    def take(self, size: int) -> bytearray:
+        while len(self.unread) < size:
+            self.receive()
+        data = self.unread[:size]
+        del self.unread[:size]
+        return data
+
+    def receive(self) -> None:
+        data = self.sock.recv(_MAX_HEAD)
+        if not data:
+            raise http.client.HTTPException("the connection was closed before the end of the response")
+        self.unread += data
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Calls to the nodes.
 
 
@@ -431,7 +908,7 @@ def _tls_context() -> ssl.SSLContext:
 
 
 class _Node:
-    """The address of a node, and its idle connections. http.client never repeats a request by itself."""
+    """The address of a node, and its idle connections."""
 
     def __init__(self, url):
         self.url = url.strip().rstrip("/")
@@ -440,6 +917,9 @@ class _Node:
             raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
         self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
         self.tls = _tls_context() if parts.scheme == "https" else None
+        host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
+        self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
+        self.alone_until = 0.0  # A batch has failed.
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
@@ -470,14 +950,15 @@ class _Node:
         try:
             connection.sock.settimeout(timeout)
             # A node refuses a body that is too large without reading it, and closes the connection after its response.
+            is_sent = False
             with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
-                connection.request(method, path, body, headers)
-            response = connection.getresponse()
-            data = response.read()
+                connection.sock.sendall(_request_bytes(method, path, {"Host": self.authority, **headers}, body))
+                is_sent = True
+            response = _Incoming(connection.sock)
         except BaseException:
             connection.close()
             raise
-        if response.will_close or headers.get("Connection") == "close":
+        if not is_sent or not response.is_reusable or headers.get("Connection") == "close":
             connection.close()
         else:
             now = time.monotonic()
@@ -485,7 +966,7 @@ class _Node:
             with contextlib.suppress(IndexError):  # Another thread can take the last connection.
                 while now - self.idle[0][1] > MAX_IDLE:
                     self.idle.pop(0)[2].close()
-        return response.status, response.headers, data
+        return response.status, response.headers, response.body
 
 
 def _is_open(sock) -> bool:
@@ -504,13 +985,17 @@ def _decode_result(status, headers, data, member) -> dict:
     body = _json_object(data)
     if 200 <= status < 300 and member in body or status == 204 and not member:
         return body
-    is_problem = headers.get("Content-Type", "").partition(";")[0].strip() == "application/problem+json"
-    body = body if is_problem else {}
+    is_problem = headers.get("content-type", "").partition(";")[0].strip() == "application/problem+json"
+    raise _error_of(status, body if is_problem else {})
+
+
+def _error_of(status: int, body: dict) -> OncedError:
+    """Returns the error for a problem of a node. The body of any other response is empty."""
     code = body.get("code") if body.get("code") in CODES else "unavailable"
     detail = body.get("detail") or f"unexpected response with status {status}"
     error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
-    error.final = code != "unavailable" or 400 <= status < 500 and is_problem  # also a code of a newer release
-    raise error
+    error.final = code != "unavailable" or 400 <= status < 500 and bool(body)  # also a code of a newer release
+    return error
 
 
 def _json_object(data) -> dict:
@@ -529,6 +1014,13 @@ def _path(key, call, scope) -> str:
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
 
 
+_compact_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+
+
+def _encode_fields(fields: dict) -> bytes:
+    return _compact_json(_with_durations(fields)).encode()
+
+
 def _with_durations(fields) -> dict:
     """Returns the fields that are set. Seconds become durations such as "30000ms"."""
     return {name: f"{round(_seconds(name, value) * 1000)}ms" if name in _DURATIONS else value
@@ -542,6 +1034,491 @@ def _parse_time(text) -> float:
 def _shorten(text, limit) -> str:
     """Returns at most limit bytes of a text."""
     return text.encode("utf-8", "replace")[:limit].decode("utf-8", "ignore")
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Combines concurrent calls into batches, which saves CPU time here and on the node.
+#
+# A batch is only a shortcut for the first try of a call. What it does not decide continues alone, in Client._call. The
+# thread of its first member sends it, so there is no thread to restart after a fork, or to wait for at a shutdown.
+
+_BUSY_CALLS = 3  # With fewer concurrent calls, a batch is not worth the wait.
+_GATHER_PAUSES = [0.001] * 5  # seconds. A batch leaves after a pause in which nobody has joined it.
+_BATCH_TIME = 0.5  # seconds for the response. A replay must not wait long for members that need a majority.
+_ALONE_TIME = 5  # seconds without batches after one has failed
+_MIN_TIMEOUT = 2  # seconds. A call with less cannot afford a batch that fails.
+_MAX_MEMBERS = 32  # Proxies often refuse bodies above 1 MiB.
+# A large call would delay the others, and a node applies max_request_bytes only to single calls. Renewals cannot wait.
+_MAX_MEMBER_BYTES = {"reserve": 1 << 10, "release": 1 << 10, "complete": 16 << 10}
+
+
+class _Member:
+    """A call that a batch may contain. Its options are those of Client._call."""
+
+    body = b""
+    result: dict[str, Any] | None = None
+    resume: Callable[[], None] | None = None  # continues a call for which no thread waits
+    uncertain = False  # It may have taken effect in a batch.
+    has_left = False  # No batch may send it anymore.
+
+    def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, **options: Any) -> None:
+        self.client, self.key, self.call = client, key, call
+        self.fields, self.scope, self.options = fields, scope or "", options
+        self.began = time.monotonic()
+
+    def wait(self) -> None:
+        """Takes part in a batch if it can, and waits for its end."""
+        if batch := self.join():
+            if batch.leader is self:
+                batch.lead()
+            elif batch.running.acquire(timeout=_BATCH_TIME):
+                batch.running.release()  # wakes the next member
+            with batch.lane.lock:
+                self.has_left = True
+
+    def then(self, resume: Callable[[], None], submit: Callable[[Callable[[], None]], None]) -> None:
+        """Is like wait, but returns at once, and calls resume afterward. submit runs a function in a thread."""
+        self.resume = resume
+        if not (batch := self.join()):
+            submit(resume)
+        elif batch.leader is self:
+            try:
+                submit(batch.lead)
+            except RuntimeError:  # The process is ending. Later calls must not wait for this batch.
+                batch.lane.close(batch)
+                raise
+
+    def join(self) -> _Batch | None:
+        client = self.client
+        node, cluster = client.nodes[client._current], client.cluster_id
+        if not cluster or not node.enforces or self.began < node.alone_until or not self.may_join():
+            return None
+        # Reserves never delay the calls of holders. A forked process lacks the thread that would send its parent's batch.
+        lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
+        held, account = self.options.get("held"), self.options.get("account")
+        if not lane.enter(self) or held and not client._binding.hold(held):
+            return None
+        tenant = None if account is None else tenant_of(_account_name(account))
+        self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})
+        return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
+
+    def may_join(self) -> bool:
+        if self.options.get("wait") and "answer" in (self.fields.get("pays") or ()):
+            return False  # Its repetition would skip the node's pause before the next lookup.
+        if type(self.scope) is not str or not isinstance(self.key, str):
+            return False  # JSON and a URL spell an enum differently, so its retry would miss the record.
+        return self.call in _MAX_MEMBER_BYTES and _seconds("timeout", self.options.get("timeout", 30)) >= _MIN_TIMEOUT
+
+    def decide(self, expected: str) -> dict[str, Any] | None:
+        """Returns the result from the batch, raises its refusal, or returns None if the call must continue alone."""
+        if not (result := self.result):
+            return None
+        status = result.pop("status")
+        if status < 300 and expected in result:
+            return result
+        error = _error_of(status, result)
+        self.uncertain = not error.final
+        must_wait = self.options.get("wait") and status == 409 and error.retry == "same_key"  # A batch cannot do that.
+        if error.final and not must_wait and status != 400:  # Older nodes do not know all fields of a batch.
+            raise error
+        return None
+
+    def is_done(self) -> bool:
+        """Reports whether resume needs no further call: no retry, no lookup, and no renewal before the handler."""
+        return bool(self.result and self.result["status"] in (200, 201) and time.monotonic() < self.began + _BATCH_TIME)
+
+
+class _Lane:
+    """The calls that can share a batch."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()  # A signal handler can make a call.
+        self.latest: collections.deque[weakref.ref[_Member]] = collections.deque(maxlen=_BUSY_CALLS)
+        self.gathering: _Batch | None = None
+        self.is_busy = False  # It stays so until too few calls gather.
+
+    def enter(self, member: _Member) -> bool:
+        """Reports whether calls gather. Only the latest ones count as running, because older ones can wait for a key."""
+        with self.lock:
+            if not self.is_busy:
+                running = [other for known in self.latest if (other := known()) and not other.has_left]
+                self.is_busy = len(running) == _BUSY_CALLS
+            self.latest.append(weakref.ref(member))
+            return self.is_busy
+
+    def add(self, member: _Member, node: _Node, cluster: str) -> _Batch | None:
+        with self.lock:
+            batch = self.gathering = self.gathering or _Batch(self, member, node, cluster)
+            if batch.members.setdefault(member.key, member) is not member:
+                return None  # A node runs the calls for a key one after the other, and all members would wait for that.
+            if len(batch.members) == _MAX_MEMBERS:
+                self.gathering = None
+            return batch
+
+    def close(self, batch: _Batch) -> None:
+        with self.lock:
+            if self.gathering is batch:
+                self.gathering = None
+            self.is_busy = len(batch.members) >= _BUSY_CALLS
+
+
+class _Batch:
+    """One request with several calls."""
+
+    def __init__(self, lane: _Lane, leader: _Member, node: _Node, cluster: str) -> None:
+        self.lane, self.leader, self.node, self.cluster = lane, leader, node, cluster
+        self.members: dict[str, _Member] = {}
+        self.running = threading.Lock()
+        self.running.acquire()
+
+    def lead(self) -> None:
+        try:
+            self.gather()
+            if len(self.members) > 1:
+                self.send()
+        except (OncedError, OSError, http.client.HTTPException) as error:
+            self.node.alone_until = time.monotonic() + _ALONE_TIME
+            self.leader.client.log.warning("a batch failed; sending its calls one by one: %s: %s", self.node.url, error)
+        finally:
+            self.running.release()
+            for member in self.members.values():
+                if member.resume and member.is_done():
+                    member.resume()
+                elif member.resume:
+                    _in_background(member.resume)
+
+    def gather(self) -> None:
+        try:
+            for pause in _GATHER_PAUSES:
+                size = len(self.members)
+                time.sleep(pause)
+                if size == len(self.members):
+                    break
+        finally:
+            self.lane.close(self)
+
+    def send(self) -> None:
+        client, node = self.leader.client, self.node
+        connection = node.connect(_BATCH_TIME)
+        with self.lane.lock:
+            members = [member for member in self.members.values() if not member.has_left]
+            for member in members:
+                member.uncertain = True
+        body = b'{"operations":[%b]}' % b",".join([member.body for member in members])
+        headers = {**client._headers(), "Onced-Cluster": self.cluster}
+        status, reply_headers, data = node.send(connection, "POST", "/v1/batch", headers, body, _BATCH_TIME)
+        results = client._accept(node, self.cluster, status, reply_headers, data, "results")["results"]
+        if not isinstance(results, list) or len(results) != len(members) or not all(map(_is_result_of, members, results)):
+            raise OncedError("unavailable", "the results do not match the calls")
+        for member, result in zip(members, results):
+            member.result = result
+
+
+def _is_result_of(member: _Member, result: Any) -> bool:
+    return isinstance(result, dict) and isinstance(result.get("status"), int) and result.get("key", member.key) == member.key
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Choosing the cluster.
+#
+# Another cluster does not know the keys, so it would run their operations again. Each call therefore names its cluster,
+# and the nodes of other clusters refuse it. Sightings are the identities that were seen at each address of the list.
+
+_UNKNOWN_CLUSTER = "unknown"  # Every node that reads the header refuses this name.
+_PROBE_TIMEOUT = 1.2
+_SAMPLES = 8  # before a cluster with one member counts, because it can be a stray node behind a load balancer
+_SILENCE = 2  # seconds for which a client looks for its cluster before it switches to another one
+# The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
+# balancer, and leave the other nodes to the calls.
+_CALM_TIME = 5
+_TRUST_TIME = 1  # seconds after the last response of a node that ignores the header; another one may take its address
+_MAX_HELD = 10_000  # reservations that a client remembers
+
+
+class _Identity(NamedTuple):
+    """What a node says about its cluster."""
+
+    cluster: str  # empty if it has none yet
+    members: int
+
+
+class _OtherCluster(OncedError):
+    """Says that a try has reached a node of another cluster. sent is false if the node has done nothing."""
+
+    def __init__(self, named: str, identity: _Identity, pinned: bool, sent: bool) -> None:
+        found = f"the node is in cluster {identity.cluster}"
+        if not identity.cluster:
+            detail = "the node has not found its cluster yet"
+        elif named == _UNKNOWN_CLUSTER:
+            detail = "the node is starting"
+        elif pinned:
+            detail = f"{found}, but the cluster ID is set to {named}; correct the list of nodes or the ID"
+        else:
+            detail = (f"{found}, but this caller uses cluster {named}; correct the node or the list of nodes, "
+                      "or restart the caller if its cluster is gone for good")
+        super().__init__("unavailable", detail)
+        self.named, self.identity, self.sent = named, identity, sent
+
+
+class _Binding:
+    """Ties a client to one cluster."""
+
+    def __init__(self, client: Client, pin: str) -> None:
+        if pin and not _is_cluster_id(pin):
+            raise ValueError(f"the cluster ID is {pin!r}; expected the 32 hexadecimal digits that onced status shows")
+        self.nodes, self.log, self.client = client.nodes, client.log, weakref.ref(client)
+        self.cluster, self.pinned = pin, bool(pin)
+        self.loopback = len(self.nodes) == 1 and bool(re.fullmatch(r"localhost|127(\.\d+){3}|::1", self.nodes[0].host))
+        self.members = 0  # the largest number that the cluster or its predecessors have had
+        self.mute = False  # The addresses respond, but name no cluster, like mocks.
+        self.responses = 0  # that have named the cluster
+        self.calm_until = 0.0
+        self.heard: dict[_Node, _Identity] = {}  # the refusals since the last survey
+        self.survey: tuple[int, Future] | None = None  # the running one, which all calls of its process share
+        # A developer's new node issues the same tokens as its predecessor did. These are sets with an order.
+        self.held: dict[tuple, None] = {}  # the open reservations on such a node
+        self.orphans: dict[tuple, None] = {}  # those that were open when the node was replaced
+
+    def name(self) -> str:
+        """Returns the value of the header Onced-Cluster."""
+        return self.cluster or _UNKNOWN_CLUSTER
+
+    def is_local(self) -> bool:
+        """Reports whether the cluster is a developer's single node."""
+        return self.loopback and self.members == 1 and not self.pinned
+
+    def bind(self, deadline: float) -> str | None:
+        """Chooses a cluster before the first call. Returns why that is impossible, or None."""
+        return None if self.cluster or self.mute else self.await_survey(_UNKNOWN_CLUSTER, {}, deadline)
+
+    def rebind(self, node: _Node, refusal: _OtherCluster, deadline: float) -> str | None:
+        """Reconsiders the choice after a node of another cluster has refused a call. The result is like bind's."""
+        if self.pinned or not refusal.identity.members or time.monotonic() < self.calm_until:
+            return None
+        if self.cluster and not _may_replace(refusal.identity, self.cluster, self.is_local()):
+            return None
+        return self.await_survey(refusal.named, {node: refusal.identity}, deadline)
+
+    def await_survey(self, named: str, heard: dict[_Node, _Identity], deadline: float) -> str | None:
+        """Waits for a survey. It continues after the deadline, so that short calls cannot prevent a choice."""
+        with _shared(_binding_lock):
+            if named != self.name():
+                return None
+            self.heard.update(heard)  # in case a proxy does not pass the probes
+            running = self.survey[1] if self.survey and self.survey[0] == os.getpid() else None
+            result = running or Future()
+            if not running:
+                self.survey, heard, self.heard = (os.getpid(), result), self.heard, {}
+
+        def run() -> None:
+            problem = None
+            try:
+                problem = (self.choose_next if self.cluster else self.choose_first)(heard)
+            finally:
+                self.survey = None
+                result.set_result(problem)
+
+        if not running:
+            _in_background(run, daemon=True)
+        try:
+            return result.result(max(deadline - time.monotonic(), 0))
+        except FutureTimeoutError:
+            return None if self.cluster else "no node has named its cluster in time"
+
+    def verify(self, node: _Node, named: str, timeout: float) -> None:
+        """Raises an error if a node belongs to another cluster and would not refuse a call."""
+        if named == _UNKNOWN_CLUSTER or node.enforces or time.monotonic() < node.trusted_until:
+            return
+        identity, _ = self.probe(node, timeout)
+        if identity and identity.cluster != named:
+            raise _OtherCluster(named, identity, self.pinned, sent=False)
+
+    def check(self, node: _Node, named: str, status: int, headers: Any, data: bytes) -> None:
+        """Raises an error if the response to a call comes from another cluster."""
+        identity = self.observe(node, status, headers)
+        refusal = _json_object(data).get("cluster") if status == 503 else None  # in case a proxy drops the headers
+        if isinstance(refusal, dict) and isinstance(refusal.get("id"), str):
+            identity = _Identity(refusal["id"], refusal.get("members", 0))
+        if identity and identity.cluster != named:
+            # With another status, a proxy has dropped the header of the request.
+            raise _OtherCluster(named, identity, self.pinned, sent=status != 503)
+        if not identity and status < 500 and named != _UNKNOWN_CLUSTER:
+            node.trusted_until = time.monotonic() + _TRUST_TIME
+
+    def observe(self, node: _Node, status: int, headers: Any) -> _Identity | None:
+        """Returns the identity in the headers of a response. Earlier releases and proxies send none."""
+        members = headers.get("onced-members", "")
+        identity = _Identity(headers.get("onced-cluster", ""), int(members)) if members.isdecimal() else None
+        if identity or status < 500:  # The error of a proxy says nothing about its nodes.
+            node.enforces = bool(identity)
+        return self.count(identity)
+
+    def count(self, identity: _Identity | None) -> _Identity | None:
+        if identity and identity.cluster and identity.cluster == self.cluster:
+            with _shared(_binding_lock):
+                self.responses += 1
+                self.members = max(self.members, identity.members)
+        return identity
+
+    def probe(self, node: _Node, timeout: float) -> tuple[_Identity | None, bool]:
+        """Asks an address for its cluster, and closes the connection, so that a load balancer picks a node again.
+        Also reports whether the address is mute."""
+        token = getattr(self.client(), "token", "")
+        headers = {"Connection": "close", **({"Authorization": f"Bearer {token}"} if token else {})}
+        for path in "/readyz", "/v1/cluster":  # Earlier releases name their cluster only in the second.
+            status, reply_headers, data = node.send(node.connect(timeout), "GET", path, headers, None, timeout)
+            identity, body = self.observe(node, status, reply_headers), _json_object(data)
+            if not identity and status == 200 and isinstance(body.get("cluster_id"), str):
+                identity = self.count(_Identity(body["cluster_id"], len(body.get("members") or ())))
+            if identity:
+                return identity, False
+        return None, status < 500 and status != 401 or status == 501
+
+    def look(self, node: _Node, seen: list[_Identity]) -> bool:
+        """Adds the identity at an address to seen. Reports whether the address is mute."""
+        try:
+            identity, mute = self.probe(node, _PROBE_TIMEOUT)
+        except (OSError, http.client.HTTPException):
+            return False
+        if identity and identity.cluster and identity.members and identity not in seen:
+            seen.append(identity)
+        return mute
+
+    def ask_all(self, heard: dict[_Node, _Identity], ask: Callable) -> Iterator[tuple[int, list[_Identity], bool]]:
+        """Calls ask for all addresses at once. Yields the index, the identities, and the result as they arrive."""
+        def run(index: int, node: _Node, future: Future) -> None:
+            seen, result = [heard[node]] if node in heard else [], False
+            try:
+                result = ask(node, seen)
+            finally:
+                future.set_result((index, seen, result))
+
+        futures: list[Future] = [Future() for _ in self.nodes]
+        for index, node in enumerate(self.nodes):
+            _in_background(run, index, node, futures[index], daemon=True)
+        return (future.result() for future in as_completed(futures))
+
+    def sample(self, node: _Node, seen: list[_Identity]) -> bool:
+        """Like look, but a cluster with several members hides those with one."""
+        for _ in range(_SAMPLES):
+            mute = self.look(node, seen)
+            large = [identity for identity in seen if identity.members > 1]
+            if large or not seen:
+                seen[:] = large[:1]
+                return mute and not seen
+        return False
+
+    def choose_first(self, heard: dict[_Node, _Identity]) -> str | None:
+        sightings: list[list[_Identity]] = [[] for _ in self.nodes]
+        mute = 0
+        for index, seen, is_mute in self.ask_all(heard, self.sample):
+            sightings[index], mute = seen, mute + is_mute
+            if any(_has_majority(sightings, identity) for identity in seen):
+                break
+            if not any(sightings) and not heard and 2 * mute > len(sightings):
+                break
+        with _shared(_binding_lock):
+            self.mute = not any(sightings) and mute > 0
+            self.use(_first_cluster(sightings), sightings)
+        if self.cluster or not any(sightings):
+            return None
+        lines = []
+        for node, seen in zip(self.nodes, sightings):
+            found = [f"{node.url} is in cluster {cluster} (members: {members})" for cluster, members in seen]
+            lines += found or [f"{node.url} names no cluster"]
+        return (f"cannot tell which cluster to use: {', '.join(lines)}; "
+                "correct the list of nodes, start the missing nodes, or set the cluster ID")
+
+    def choose_next(self, heard: dict[_Node, _Identity]) -> str | None:
+        """Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it."""
+        current, responses, end = self.cluster, self.responses, time.monotonic() + _SILENCE
+
+        def watch(node: _Node, seen: list[_Identity]) -> None:
+            for n in itertools.count():
+                if self.responses != responses or time.monotonic() > end and (n >= _SAMPLES or not seen):
+                    return
+                self.look(node, seen)
+                if self.responses == responses:
+                    time.sleep(_SILENCE / (2 * _SAMPLES))
+
+        sightings = []
+        for _, seen, _ in self.ask_all(heard, watch):
+            if self.responses != responses:
+                self.calm_until = time.monotonic() + _CALM_TIME
+                return None
+            sightings.append(seen)
+        with _shared(_binding_lock):
+            successor = _next_cluster(sightings, current, self.is_local())
+            if not successor or self.responses != responses:
+                return None
+            if not _descends(successor, current):
+                self.orphans, self.held = dict.fromkeys([*self.orphans, *self.held][-_MAX_HELD:]), {}
+            self.use(successor, sightings)
+        self.log.warning("the cluster %s no longer responds; switching to %s, which replaces it", current, successor)
+        return None
+
+    def use(self, cluster: str, sightings: list[list[_Identity]]) -> None:
+        sizes = [identity.members for seen in sightings for identity in seen if identity.cluster == cluster]
+        self.cluster, self.members, self.heard = cluster, max([self.members, *sizes]), {}
+
+    def hold(self, reservation: tuple) -> bool:
+        """Remembers an open reservation. Returns False if it is one of a replaced node, or looks the same as one."""
+        with _shared(_binding_lock):
+            if reservation in self.orphans:
+                return False
+            if self.is_local():
+                self.held[reservation] = None
+                if len(self.held) > _MAX_HELD:
+                    del self.held[next(iter(self.held))]
+            return True
+
+    def drop(self, reservation: tuple) -> None:
+        """Forgets a reservation that was completed or released."""
+        with _shared(_binding_lock):
+            self.held.pop(reservation, None)
+
+
+def _binding_lock() -> Any:
+    return threading.RLock()  # A signal handler can make a call.
+
+
+def _is_cluster_id(text: Any) -> bool:
+    return isinstance(text, str) and bool(re.fullmatch("[0-9a-f]{32}", text))
+
+
+def _descends(cluster: str, old: str) -> bool:
+    """Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends others."""
+    if cluster == old or not _is_cluster_id(cluster) or not _is_cluster_id(old):
+        return False
+    return cluster.startswith((old[8:], old[16:], old[24:]))
+
+
+def _may_replace(identity: _Identity, current: str, local: bool) -> bool:
+    """Reports whether a client may switch to a cluster once the current one no longer responds."""
+    cluster = identity.cluster
+    return _descends(cluster, current) or local and identity.members == 1 and not _descends(current, cluster)
+
+
+def _first_cluster(sightings: list[list[_Identity]]) -> str:
+    """Returns the cluster that a client starts with, or "" if none or several qualify."""
+    seen = list(itertools.chain(*sightings))
+    return _only([one for one in seen if _has_majority(sightings, one)]
+                 or [one for one in seen if one.members >= len(sightings)])
+
+
+def _next_cluster(sightings: list[list[_Identity]], current: str, local: bool) -> str:
+    """Returns the cluster that replaces the current one, or ""."""
+    seen = [one for one in itertools.chain(*sightings) if _may_replace(one, current, local)]
+    return _only(seen) or _only([one for one in seen if _has_majority(sightings, one)])
+
+
+def _has_majority(sightings: list[list[_Identity]], identity: _Identity) -> bool:
+    return 2 * sum(any(one.cluster == identity.cluster for one in seen) for seen in sightings) > len(sightings)
+
+
+def _only(identities: list[_Identity]) -> str:
+    clusters = {identity.cluster for identity in identities}
+    return clusters.pop() if len(clusters) == 1 else ""
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -915,88 +1892,6 @@ class _NotingError:
                 outer.inner[id(error)] = error
                 if isinstance(error, OncedError):
                     outer.statuses.add(error.status)
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Headers, and responses as the cluster stores them.
-
-
-def _values(headers, name) -> list:
-    """Returns the values of all lines of a header, whose name is given in lower case."""
-    return [value for header, value in headers if header.lower() == name]
-
-
-def _end_to_end(headers) -> list:
-    """Leaves out headers that are only for one connection, and those that the middleware sets itself."""
-    left_out = {"connection", "proxy-connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade",
-                "proxy-authenticate", "proxy-authorization", "content-length", "onced-outcome"}
-    left_out.update(name.strip().lower() for line in _values(headers, "connection") for name in line.split(","))
-    return [header for header in headers if header[0].lower() not in left_out]
-
-
-def _readable(headers: list, body: bytes, accepted: str | None) -> tuple[list, bytes]:
-    """Returns a stored response in a coding that the given Accept-Encoding allows, or raises ValueError."""
-    codings = re.findall(r"[^\s,]+", ",".join(_values(headers, "content-encoding")).lower())
-    weights = {name: weight or "1" for name, weight in
-               re.findall(r"([^\s,;]+)(?:\s*;\s*q=([0-9.]+))?", (accepted or "").lower())}
-    codings = [coding for coding in codings if coding != "identity"]
-    if not body or all(weights.get(coding, weights.get("*", "0")).strip("0.") for coding in codings):
-        return headers, body
-    if set(codings) <= {"gzip", "x-gzip", "deflate"}:
-        with contextlib.suppress(ValueError):
-            plain = functools.reduce(lambda data, _: _decompress(data), codings, body)
-            return [header for header in headers if header[0].lower() != "content-encoding"], plain
-    if accepted is None:  # Such a client accepts any coding (RFC 9110), although many cannot read them.
-        return headers, body
-    raise ValueError(f"its response can only be replayed with Accept-Encoding: {', '.join(codings)}")
-
-
-def _decompress(data: bytes) -> bytes:
-    """Decompresses gzip, zlib, or raw deflate data. Raises ValueError if it is invalid or exceeds MAX_DECOMPRESSED."""
-    for bits in zlib.MAX_WBITS + 32, -zlib.MAX_WBITS:  # with and without a header
-        rest, plain = data, bytearray()
-        with contextlib.suppress(zlib.error):
-            while len(plain) < MAX_DECOMPRESSED:  # gzip can have several members.
-                stream = zlib.decompressobj(bits)
-                plain += stream.decompress(rest, MAX_DECOMPRESSED - len(plain))
-                rest = stream.unused_data
-                if not stream.eof:
-                    break
-                if not rest:
-                    return bytes(plain)
-    raise ValueError("the compressed data is invalid or too large")
-
-
-def _markers(replayed, expires=None) -> list:
-    markers = [("idempotency-replayed", "true" if replayed else "false")]
-    return markers + [("idempotency-expires", expires)] if expires else markers
-
-
-def _encode_response(status, headers, body) -> dict:
-    """Returns a response as JSON for the API. If the body is None, it is not kept."""
-
-    def encode(data):
-        try:
-            return data.decode(), []
-        except UnicodeDecodeError:
-            return base64.b64encode(data).decode(), ["base64"]
-
-    lines = []
-    for name, value in headers:
-        text, encoding = encode(value.encode("latin-1"))
-        lines.append([name, text, *encoding])
-    if body is None:
-        return {"status": status, "headers": lines, "body_omitted": True}
-    text, encoding = encode(body)
-    return {"status": status, "headers": lines, "body_base64" if encoding else "body": text}
-
-
-def _decode_response(response) -> tuple:
-    """Returns the status, the headers, and the body, which is None if it was not kept."""
-    headers = [(name, (base64.b64decode(value) if encoding else value.encode()).decode("latin-1"))
-               for name, value, *encoding in response["headers"]]
-    body = base64.b64decode(response["body_base64"]) if "body_base64" in response else response.get("body", "").encode()
-    return response["status"], headers, None if response.get("body_omitted") else body
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -1407,620 +2302,6 @@ def _is_imported(name: str) -> bool:
 
 def _unhookable_frameworks() -> list[str]:
     return sorted({_HOOKS[module][0] for module in _unhookable.copy()})
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Choosing the cluster.
-#
-# Another cluster does not know the keys, so it would run their operations again. Each call therefore names its cluster,
-# and the nodes of other clusters refuse it. Sightings are the identities that were seen at each address of the list.
-
-_UNKNOWN_CLUSTER = "unknown"  # Every node that reads the header refuses this name.
-_PROBE_TIMEOUT = 1.2
-_SAMPLES = 8  # before a cluster with one member counts, because it can be a stray node behind a load balancer
-_SILENCE = 2  # seconds for which a client looks for its cluster before it switches to another one
-# The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
-# balancer, and leave the other nodes to the calls.
-_CALM_TIME = 5
-_TRUST_TIME = 1  # seconds after the last response of a node that ignores the header; another one may take its address
-_MAX_HELD = 10_000  # reservations that a client remembers
-
-
-class _Identity(NamedTuple):
-    """What a node says about its cluster."""
-
-    cluster: str  # empty if it has none yet
-    members: int
-
-
-class _OtherCluster(OncedError):
-    """Says that a try has reached a node of another cluster. sent is false if the node has done nothing."""
-
-    def __init__(self, named: str, identity: _Identity, pinned: bool, sent: bool) -> None:
-        found = f"the node is in cluster {identity.cluster}"
-        if not identity.cluster:
-            detail = "the node has not found its cluster yet"
-        elif named == _UNKNOWN_CLUSTER:
-            detail = "the node is starting"
-        elif pinned:
-            detail = f"{found}, but the cluster ID is set to {named}; correct the list of nodes or the ID"
-        else:
-            detail = (f"{found}, but this caller uses cluster {named}; correct the node or the list of nodes, "
-                      "or restart the caller if its cluster is gone for good")
-        super().__init__("unavailable", detail)
-        self.named, self.identity, self.sent = named, identity, sent
-
-
-class _Binding:
-    """Ties a client to one cluster."""
-
-    def __init__(self, client: Client, pin: str) -> None:
-        if pin and not _is_cluster_id(pin):
-            raise ValueError(f"the cluster ID is {pin!r}; expected the 32 hexadecimal digits that onced status shows")
-        self.nodes, self.log, self.client = client.nodes, client.log, weakref.ref(client)
-        self.cluster, self.pinned = pin, bool(pin)
-        self.loopback = len(self.nodes) == 1 and bool(re.fullmatch(r"localhost|127(\.\d+){3}|::1", self.nodes[0].host))
-        self.members = 0  # the largest number that the cluster or its predecessors have had
-        self.mute = False  # The addresses respond, but name no cluster, like mocks.
-        self.responses = 0  # that have named the cluster
-        self.calm_until = 0.0
-        self.heard: dict[_Node, _Identity] = {}  # the refusals since the last survey
-        self.survey: tuple[int, Future] | None = None  # the running one, which all calls of its process share
-        # A developer's new node issues the same tokens as its predecessor did. These are sets with an order.
-        self.held: dict[tuple, None] = {}  # the open reservations on such a node
-        self.orphans: dict[tuple, None] = {}  # those that were open when the node was replaced
-
-    def name(self) -> str:
-        """Returns the value of the header Onced-Cluster."""
-        return self.cluster or _UNKNOWN_CLUSTER
-
-    def is_local(self) -> bool:
-        """Reports whether the cluster is a developer's single node."""
-        return self.loopback and self.members == 1 and not self.pinned
-
-    def bind(self, deadline: float) -> str | None:
-        """Chooses a cluster before the first call. Returns why that is impossible, or None."""
-        return None if self.cluster or self.mute else self.await_survey(_UNKNOWN_CLUSTER, {}, deadline)
-
-    def rebind(self, node: _Node, refusal: _OtherCluster, deadline: float) -> str | None:
-        """Reconsiders the choice after a node of another cluster has refused a call. The result is like bind's."""
-        if self.pinned or not refusal.identity.members or time.monotonic() < self.calm_until:
-            return None
-        if self.cluster and not _may_replace(refusal.identity, self.cluster, self.is_local()):
-            return None
-        return self.await_survey(refusal.named, {node: refusal.identity}, deadline)
-
-    def await_survey(self, named: str, heard: dict[_Node, _Identity], deadline: float) -> str | None:
-        """Waits for a survey. It continues after the deadline, so that short calls cannot prevent a choice."""
-        with _shared(_binding_lock):
-            if named != self.name():
-                return None
-            self.heard.update(heard)  # in case a proxy does not pass the probes
-            running = self.survey[1] if self.survey and self.survey[0] == os.getpid() else None
-            result = running or Future()
-            if not running:
-                self.survey, heard, self.heard = (os.getpid(), result), self.heard, {}
-
-        def run() -> None:
-            problem = None
-            try:
-                problem = (self.choose_next if self.cluster else self.choose_first)(heard)
-            finally:
-                self.survey = None
-                result.set_result(problem)
-
-        if not running:
-            _in_background(run, daemon=True)
-        try:
-            return result.result(max(deadline - time.monotonic(), 0))
-        except FutureTimeoutError:
-            return None if self.cluster else "no node has named its cluster in time"
-
-    def verify(self, node: _Node, named: str, timeout: float) -> None:
-        """Raises an error if a node belongs to another cluster and would not refuse a call."""
-        if named == _UNKNOWN_CLUSTER or node.enforces or time.monotonic() < node.trusted_until:
-            return
-        identity, _ = self.probe(node, timeout)
-        if identity and identity.cluster != named:
-            raise _OtherCluster(named, identity, self.pinned, sent=False)
-
-    def check(self, node: _Node, named: str, status: int, headers: Any, data: bytes) -> None:
-        """Raises an error if the response to a call comes from another cluster."""
-        identity = self.observe(node, status, headers)
-        refusal = _json_object(data).get("cluster") if status == 503 else None  # in case a proxy drops the headers
-        if isinstance(refusal, dict) and isinstance(refusal.get("id"), str):
-            identity = _Identity(refusal["id"], refusal.get("members", 0))
-        if identity and identity.cluster != named:
-            # With another status, a proxy has dropped the header of the request.
-            raise _OtherCluster(named, identity, self.pinned, sent=status != 503)
-        if not identity and status < 500 and named != _UNKNOWN_CLUSTER:
-            node.trusted_until = time.monotonic() + _TRUST_TIME
-
-    def observe(self, node: _Node, status: int, headers: Any) -> _Identity | None:
-        """Returns the identity in the headers of a response. Earlier releases and proxies send none."""
-        members = headers.get("Onced-Members", "")
-        identity = _Identity(headers.get("Onced-Cluster", ""), int(members)) if members.isdecimal() else None
-        if identity or status < 500:  # The error of a proxy says nothing about its nodes.
-            node.enforces = bool(identity)
-        return self.count(identity)
-
-    def count(self, identity: _Identity | None) -> _Identity | None:
-        if identity and identity.cluster and identity.cluster == self.cluster:
-            with _shared(_binding_lock):
-                self.responses += 1
-                self.members = max(self.members, identity.members)
-        return identity
-
-    def probe(self, node: _Node, timeout: float) -> tuple[_Identity | None, bool]:
-        """Asks an address for its cluster, and closes the connection, so that a load balancer picks a node again.
-        Also reports whether the address is mute."""
-        token = getattr(self.client(), "token", "")
-        headers = {"Connection": "close", **({"Authorization": f"Bearer {token}"} if token else {})}
-        for path in "/readyz", "/v1/cluster":  # Earlier releases name their cluster only in the second.
-            status, reply_headers, data = node.send(node.connect(timeout), "GET", path, headers, None, timeout)
-            identity, body = self.observe(node, status, reply_headers), _json_object(data)
-            if not identity and status == 200 and isinstance(body.get("cluster_id"), str):
-                identity = self.count(_Identity(body["cluster_id"], len(body.get("members") or ())))
-            if identity:
-                return identity, False
-        return None, status < 500 and status != 401 or status == 501
-
-    def look(self, node: _Node, seen: list[_Identity]) -> bool:
-        """Adds the identity at an address to seen. Reports whether the address is mute."""
-        try:
-            identity, mute = self.probe(node, _PROBE_TIMEOUT)
-        except (OSError, http.client.HTTPException):
-            return False
-        if identity and identity.cluster and identity.members and identity not in seen:
-            seen.append(identity)
-        return mute
-
-    def ask_all(self, heard: dict[_Node, _Identity], ask: Callable) -> Iterator[tuple[int, list[_Identity], bool]]:
-        """Calls ask for all addresses at once. Yields the index, the identities, and the result as they arrive."""
-        def run(index: int, node: _Node, future: Future) -> None:
-            seen, result = [heard[node]] if node in heard else [], False
-            try:
-                result = ask(node, seen)
-            finally:
-                future.set_result((index, seen, result))
-
-        futures: list[Future] = [Future() for _ in self.nodes]
-        for index, node in enumerate(self.nodes):
-            _in_background(run, index, node, futures[index], daemon=True)
-        return (future.result() for future in as_completed(futures))
-
-    def sample(self, node: _Node, seen: list[_Identity]) -> bool:
-        """Like look, but a cluster with several members hides those with one."""
-        for _ in range(_SAMPLES):
-            mute = self.look(node, seen)
-            large = [identity for identity in seen if identity.members > 1]
-            if large or not seen:
-                seen[:] = large[:1]
-                return mute and not seen
-        return False
-
-    def choose_first(self, heard: dict[_Node, _Identity]) -> str | None:
-        sightings: list[list[_Identity]] = [[] for _ in self.nodes]
-        mute = 0
-        for index, seen, is_mute in self.ask_all(heard, self.sample):
-            sightings[index], mute = seen, mute + is_mute
-            if any(_has_majority(sightings, identity) for identity in seen):
-                break
-            if not any(sightings) and not heard and 2 * mute > len(sightings):
-                break
-        with _shared(_binding_lock):
-            self.mute = not any(sightings) and mute > 0
-            self.use(_first_cluster(sightings), sightings)
-        if self.cluster or not any(sightings):
-            return None
-        lines = []
-        for node, seen in zip(self.nodes, sightings):
-            found = [f"{node.url} is in cluster {cluster} (members: {members})" for cluster, members in seen]
-            lines += found or [f"{node.url} names no cluster"]
-        return (f"cannot tell which cluster to use: {', '.join(lines)}; "
-                "correct the list of nodes, start the missing nodes, or set the cluster ID")
-
-    def choose_next(self, heard: dict[_Node, _Identity]) -> str | None:
-        """Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it."""
-        current, responses, end = self.cluster, self.responses, time.monotonic() + _SILENCE
-
-        def watch(node: _Node, seen: list[_Identity]) -> None:
-            for n in itertools.count():
-                if self.responses != responses or time.monotonic() > end and (n >= _SAMPLES or not seen):
-                    return
-                self.look(node, seen)
-                if self.responses == responses:
-                    time.sleep(_SILENCE / (2 * _SAMPLES))
-
-        sightings = []
-        for _, seen, _ in self.ask_all(heard, watch):
-            if self.responses != responses:
-                self.calm_until = time.monotonic() + _CALM_TIME
-                return None
-            sightings.append(seen)
-        with _shared(_binding_lock):
-            successor = _next_cluster(sightings, current, self.is_local())
-            if not successor or self.responses != responses:
-                return None
-            if not _descends(successor, current):
-                self.orphans, self.held = dict.fromkeys([*self.orphans, *self.held][-_MAX_HELD:]), {}
-            self.use(successor, sightings)
-        self.log.warning("the cluster %s no longer responds; switching to %s, which replaces it", current, successor)
-        return None
-
-    def use(self, cluster: str, sightings: list[list[_Identity]]) -> None:
-        sizes = [identity.members for seen in sightings for identity in seen if identity.cluster == cluster]
-        self.cluster, self.members, self.heard = cluster, max([self.members, *sizes]), {}
-
-    def hold(self, reservation: tuple) -> bool:
-        """Remembers an open reservation. Returns False if it is one of a replaced node, or looks the same as one."""
-        with _shared(_binding_lock):
-            if reservation in self.orphans:
-                return False
-            if self.is_local():
-                self.held[reservation] = None
-                if len(self.held) > _MAX_HELD:
-                    del self.held[next(iter(self.held))]
-            return True
-
-    def drop(self, reservation: tuple) -> None:
-        """Forgets a reservation that was completed or released."""
-        with _shared(_binding_lock):
-            self.held.pop(reservation, None)
-
-
-def _binding_lock() -> Any:
-    return threading.RLock()  # A signal handler can make a call.
-
-
-def _is_cluster_id(text: Any) -> bool:
-    return isinstance(text, str) and bool(re.fullmatch("[0-9a-f]{32}", text))
-
-
-def _descends(cluster: str, old: str) -> bool:
-    """Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends others."""
-    if cluster == old or not _is_cluster_id(cluster) or not _is_cluster_id(old):
-        return False
-    return cluster.startswith((old[8:], old[16:], old[24:]))
-
-
-def _may_replace(identity: _Identity, current: str, local: bool) -> bool:
-    """Reports whether a client may switch to a cluster once the current one no longer responds."""
-    cluster = identity.cluster
-    return _descends(cluster, current) or local and identity.members == 1 and not _descends(current, cluster)
-
-
-def _first_cluster(sightings: list[list[_Identity]]) -> str:
-    """Returns the cluster that a client starts with, or "" if none or several qualify."""
-    seen = list(itertools.chain(*sightings))
-    return _only([one for one in seen if _has_majority(sightings, one)]
-                 or [one for one in seen if one.members >= len(sightings)])
-
-
-def _next_cluster(sightings: list[list[_Identity]], current: str, local: bool) -> str:
-    """Returns the cluster that replaces the current one, or ""."""
-    seen = [one for one in itertools.chain(*sightings) if _may_replace(one, current, local)]
-    return _only(seen) or _only([one for one in seen if _has_majority(sightings, one)])
-
-
-def _has_majority(sightings: list[list[_Identity]], identity: _Identity) -> bool:
-    return 2 * sum(any(one.cluster == identity.cluster for one in seen) for seen in sightings) > len(sightings)
-
-
-def _only(identities: list[_Identity]) -> str:
-    clusters = {identity.cluster for identity in identities}
-    return clusters.pop() if len(clusters) == 1 else ""
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Fingerprints of requests.
-
-
-def fingerprint(method: str, path: str, query: str, headers, body: bytes, sort_form: bool = False) -> str:
-    """Returns a digest of a request. It is equal for two requests with the same meaning, also if the gateway or a
-    client for another language computes it. The path is escaped. Text contains one character for each byte. With
-    sort_form, the order of different form fields does not matter."""
-    key = hmac.new(b"", b"onced gateway fingerprint v1", hashlib.sha256).digest()
-    out = hmac.new(key, digestmod=hashlib.sha256)
-    content_type, coding = _values(headers, "content-type"), "".join(_values(headers, "content-encoding")[:1])
-    kind, parameters = _parse_media_type(content_type)
-    boundary = parameters.get("boundary", "")
-    content = None
-    if not coding and (kind in ("application/json", "text/json") or kind.endswith("+json")):
-        canonical = _canonical_json(body)
-        content = canonical and _field("json", canonical)
-    elif not coding:
-        form = _form_fields(content_type, body) if sort_form else None
-        if form:
-            content = _encode_parts("form", sorted(form, key=_order_group))
-        elif kind.startswith("multipart/") and (parts := _split_parts(body, boundary)):
-            content = _encode_parts("multipart", parts)
-        if content and "boundary" in parameters:
-            del parameters["boundary"]
-    if kind:
-        if "charset" in parameters:
-            parameters["charset"] = parameters["charset"].lower()
-        media = _field("media", kind, *(text for item in sorted(parameters.items()) for text in item))
-    else:
-        media = _field("content-type", *content_type)
-    out.update(_field("method", method) + _field("path", path) + _field("query", *_sorted_query(query)) + media)
-    out.update(content or _field("coding", coding) + _field("bytes", body))
-    return "f1:" + _base64url(out.digest())
-
-
-def _base64url(data) -> str:
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-
-
-def _field(label, *values) -> bytes:
-    """Encodes values so that different lists never have the same encoding."""
-    return _part(label) + _number(len(values)) + b"".join(map(_part, values))
-
-
-def _part(data) -> bytes:
-    data = data.encode("latin-1") if isinstance(data, str) else data
-    return _number(len(data)) + data
-
-
-def _number(n) -> bytes:
-    out = bytearray()
-    while n >= 128:
-        out.append(n & 127 | 128)
-        n >>= 7
-    out.append(n)
-    return bytes(out)
-
-
-def _sorted_query(query) -> list[str]:
-    """Returns the parameters sorted by name, as they were sent. Parameters of the same name keep their order."""
-
-    def name(text):
-        name = text.partition("=")[0]
-        if re.search("%(?![0-9a-fA-F]{2})", name):
-            return name.lower().encode()
-        return unquote_to_bytes(name.replace("+", " ")).decode("utf-8", "replace").lower().encode()
-
-    return sorted(query.split("&"), key=name) if query else []
-
-
-_TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
-_QUOTED = r'"((?:\\[()<>@,;:\\"/\[\]?=]|[^"\\\r\n]|\\(?![()<>@,;:\\"/\[\]?=]))*)"'
-_PARAMETER = re.compile(rf"\s*;\s*({_TOKEN})\s*=\s*(?:({_TOKEN})|{_QUOTED})")
-
-
-def _parse_media_type(lines) -> tuple[str, dict[str, str]]:
-    """Returns the type in lower case and its parameters, or "" if the header is missing or invalid."""
-    kind, _, _ = (lines[0] if len(lines) == 1 else "").partition(";")
-    rest = lines[0][len(kind):] if kind else ""
-    kind = kind.strip().lower()
-    if not re.fullmatch(f"{_TOKEN}(/{_TOKEN})?", kind):
-        return "", {}
-    parameters = {}
-    while rest.strip() not in ("", ";"):
-        found = _PARAMETER.match(rest)
-        if not found:
-            return "", {}
-        name, value = found[1].lower(), found[2] or re.sub(r'\\([()<>@,;:\\"/\[\]?=])', r"\1", found[3] or "")
-        if parameters.setdefault(name, value) != value:
-            return "", {}
-        rest = rest[found.end():]
-    return kind, parameters
-
-
-class _Number(str):
-    """A number in JSON, as written."""
-
-
-def _canonical_json(body) -> bytes | None:
-    """Returns an encoding that is the same for two texts with the same meaning. Returns None if the body is not valid
-    JSON, repeats a member, or is nested too deeply."""
-
-    def encode(value, depth):
-        if depth > 128:
-            raise ValueError("nested too deeply")
-        if isinstance(value, _Number):
-            return b"n" + _part(value)
-        if isinstance(value, str):
-            return b"s" + _part(value.encode())
-        if isinstance(value, list):
-            return b"[" + _number(len(value)) + b"".join(encode(element, depth + 1) for element in value)
-        if isinstance(value, tuple):  # the members of an object
-            members = sorted((name.encode(), member) for name, member in value)
-            encoded = (_part(name) + encode(member, depth + 1) for name, member in members)
-            return b"{" + _number(len(members)) + b"".join(encoded)
-        return {True: b"t", False: b"f", None: b"z"}[value]
-
-    def members(pairs):
-        if len({name for name, _ in pairs}) < len(pairs):
-            raise ValueError("repeated member")
-        return tuple(pairs)
-
-    def reject(constant):
-        raise ValueError(constant)  # such as NaN
-
-    try:
-        return encode(json.loads(body.decode(), parse_int=_Number, parse_float=_Number, parse_constant=reject,
-                                 object_pairs_hook=members), 0)
-    except (ValueError, RecursionError):
-        return None
-
-
-class _Part(NamedTuple):
-    """A part of a multipart body, or a field of a URL-encoded form, whose content is NAME=VALUE as it was sent."""
-
-    content: bytes
-    head: bytes = b""
-    headers: tuple = ()  # names and values, sorted by name
-    name: bytes = b""  # of a field
-
-
-_MAX_FORM_FIELDS = 10_000
-_MAX_PART_HEAD = 8 << 10
-_PART_NAME = re.compile(rb'(?im)^content-disposition:[ \t]*form-data(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*'
-                        rb'name=(?:"([^"\r\n]*)"|([^;\t\n\f\r "]+))')
-_PART_FILE = re.compile(rb'(?im)^content-disposition:(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*filename\*?=')
-
-
-def _form_type(types: list[str]) -> str | None:
-    """Returns "application" if the lines of a Content-Type announce a URL-encoded form, or "multipart"."""
-    kinds = (re.split("[;,]", line)[0].strip().lower() for line in types)
-    forms = "application/x-www-form-urlencoded", "multipart/form-data"
-    return next((kind.partition("/")[0] for kind in kinds if kind in forms), None)
-
-
-def _form_fields(types: list[str], body: bytes) -> list[_Part] | None:
-    """Returns the fields of a form, or None if the body is anything else."""
-    kind = _form_type(types)
-    if kind == "multipart":
-        parts = _split_parts(body, _parse_media_type(types)[1].get("boundary", ""))
-        if not parts or len(parts) > _MAX_FORM_FIELDS:
-            return None
-        names = (_PART_NAME.search(part.head[:_MAX_PART_HEAD]) for part in parts)
-        return [part._replace(name=name[1] or name[2] or b"") if name else part for part, name in zip(parts, names)]
-    # curl sends JSON and XML with the type of a form by default.
-    if not kind or not body or re.match(rb"[ \t\r\n]*[{\[]|<", body) or body.count(b"&") >= _MAX_FORM_FIELDS:
-        return None
-    return [_Part(pair, name=_unescape(pair.partition(b"=")[0])) for pair in body.split(b"&")]
-
-
-def _unescape(text: bytes) -> bytes:
-    """Decodes a name or a value of a form. A malformed one stays as it is."""
-    return text if re.search(rb"%(?![0-9a-fA-F]{2})", text) else unquote_to_bytes(text.replace(b"+", b" "))
-
-
-def _order_group(field: _Part) -> bytes:
-    """Returns a text that is equal for names whose order can matter to a service, such as items[][id] and
-    items[][count]. As in Go, each byte of invalid UTF-8 counts as U+FFFD."""
-    name = re.sub(rb"[. ]", b"_", field.name.partition(b"[]")[0].lower())
-    return re.sub("[\udc80-\udcff]", "\ufffd", name.decode(errors="surrogateescape")).encode()
-
-
-def _encode_parts(label: str, parts: list[_Part]) -> bytes:
-    encoded = (_field("part", *part.headers) + _field("content", part.content) for part in parts)
-    return _field(label) + _number(len(parts)) + b"".join(encoded)
-
-
-def _split_parts(body: bytes, boundary: str) -> list[_Part] | None:
-    """Returns the parts of a multipart body, or None if it contains anything else."""
-    start, delimiter = f"--{boundary}\r\n".encode("latin-1"), f"\r\n--{boundary}".encode("latin-1")
-    if not boundary or not body.startswith(start):
-        return None
-    sections = body[len(start):].split(delimiter)
-    if len(sections) < 2 or sections.pop() not in (b"--", b"--\r\n"):
-        return None
-    parts = []
-    for index, section in enumerate(sections):
-        if index > 0:
-            if not section.startswith(b"\r\n"):
-                return None
-            section = section[2:]
-        head, separator, content = section.partition(b"\r\n\r\n")
-        if section.startswith(b"\r\n"):  # no headers
-            head, separator, content = b"", b"\r\n", section[2:]
-        headers = [line.partition(b":") for line in head.split(b"\r\n")] if head else []
-        if not separator or any(not colon or not name or re.search(rb"[ \t]", name) or re.search(rb"[\r\n\0]", value)
-                                for name, colon, value in headers):
-            return None
-        headers = [(name.lower(), value.strip(b" \t")) for name, _, value in headers]
-        headers.sort(key=lambda header: header[0])
-        parts.append(_Part(content, head, tuple(text for header in headers for text in header)))
-    return parts
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Keys and accounts.
-
-
-def _is_anonymous(account: Any) -> bool:
-    """Reports whether a value is a framework's user for clients that are not logged in."""
-    return getattr(account, "is_anonymous", None) is True or getattr(account, "is_authenticated", None) is False
-
-
-def _is_nobody(account: Any) -> bool:
-    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
-    return account is False or account in (None, "") or _is_anonymous(account)
-
-
-def _account_name(account: Any) -> str:
-    """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
-    name = str(account)
-    vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
-    kinds = bool, Mapping, set, frozenset, type, BaseException, Awaitable, Iterator, Future, functools.partial
-    if vague or isinstance(account, kinds) or inspect.isroutine(account) or _is_anonymous(account):
-        kind = account.__class__.__name__  # of the object behind a lazy proxy
-        what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
-        raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
-    return name
-
-
-def tenant_of(account: str) -> str:
-    """Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added."""
-    if re.fullmatch("[A-Za-z0-9._:@-]{1,128}", account) and not re.search("@[A-Za-z0-9_-]{22}$", account):
-        return account
-    digest = hashlib.sha256(f"onced account v1 {account}".encode()).digest()
-    return re.sub("[^A-Za-z0-9._:@-]", "_", account)[:105] + "@" + base64.urlsafe_b64encode(digest[:16]).decode().rstrip("=")
-
-
-def parse_key(lines: list[str]) -> str:
-    """Returns the key of a request, given the values of all Idempotency-Key lines (section 4 of the specification)."""
-    if not lines:
-        raise OncedError("idempotency_key_required", "the request has no Idempotency-Key header")
-    if len(lines) > 1:
-        raise OncedError("idempotency_key_invalid", f"the request has {len(lines)} Idempotency-Key headers; send one")
-    value = lines[0].strip(" \t")
-    key = value
-    if value.startswith('"'):
-        if not re.fullmatch(r'"([^"\\]|\\["\\])*"', value):
-            raise OncedError("idempotency_key_invalid", "the quoted key is invalid; expected one closing quote, and "
-                             r'only the escapes \" and \\')
-        key = re.sub(r"\\(.)", r"\1", value[1:-1])
-    elif "," in value or " " in value:
-        raise OncedError("idempotency_key_invalid", "a key that contains a comma or a space must be quoted")
-    if not re.fullmatch(r"[ -~]{1,191}", key) or key != key.strip(" "):
-        raise OncedError("idempotency_key_invalid", "expected a key with 1 to 191 printable ASCII characters that does "
-                         "not begin or end with a space")
-    return key
-
-
-def _text_of_id(found: Any) -> str:
-    """Returns the text of the key function's result. Raises an error if different IDs could have this text."""
-    expected = "; expected a string or an integer"
-    if isinstance(found, UUID):
-        return str(found)
-    if isinstance(found, float) and not (found.is_integer() and abs(found) < 2 ** 53):
-        problem = "a fraction or an imprecise number" + expected
-    elif isinstance(found, (int, float)) and not isinstance(found, bool):
-        return str(int(found))
-    elif not isinstance(found, str):
-        problem = f"of the type {type(found).__name__}{expected}"
-    elif re.search("[\ud800-\udfff\ufffd]", found):  # Parsers replace invalid bytes with U+FFFD.
-        problem = "not valid Unicode"
-    elif found.strip(" \t") != found:  # All clients would share a blank field of a form.
-        problem = "padded with spaces"
-    elif "[object Object]" in found:
-        problem = "the text of an object" + expected
-    elif re.match(r"(?:undefined|null|None|nil|NaN|<no value>)\Z|\{\{|\$\{|<%|<\?", found):
-        problem = "a placeholder, which all operations would share"
-    else:
-        return found.encode().decode()  # For a member of an enum, str would return its name.
-    raise OncedError("idempotency_key_invalid", f"the key is {problem}")
-
-
-def _plain_key(text: str) -> str:
-    """Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
-    replaced by a digest. The Go package derived is the reference."""
-    def is_valid(key: str) -> bool:
-        return len(key) <= 191 and bool(re.fullmatch(r'(?!")[!-+\--~]+', key))
-
-    def is_encoded(key: str) -> bool:
-        head = re.match("(0|[1-9][0-9]*):", key)
-        end = head.end() + int(head[1]) if head else len(key) + 1
-        return end == len(key) or end < len(key) and is_encoded(key[end:])
-
-    if is_valid(text) and not text.startswith("sha256:") and not is_encoded(text):
-        return text
-    joined = f"{len(text.encode())}:{text}"
-    return joined if is_valid(joined) else "sha256:" + _base64url(hashlib.sha256(joined.encode()).digest())
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -2904,6 +3185,7 @@ class Operation:
     has_steps = False  # It has effects only in steps.
     declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
     would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
+    _ahead: _Member | None = None  # the first try of its next call, if an event loop has already made that
 
     def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
@@ -2958,10 +3240,10 @@ class Operation:
 
     def reserve(self, wait=0) -> dict | None:
         """Returns None if this process has the reservation, or the replay of a completed operation."""
-        sent, timeout = time.monotonic(), self.client._reserve_timeout()
+        sent, timeout = self._ahead.began if self._ahead else time.monotonic(), self.client._reserve_timeout()
         try:
             reserved = self.client.reserve(self.key, **self.options, **self.target, wait=wait, timeout=timeout,
-                                           _tag=self.tag)
+                                           _tag=self.tag, **self._take_ahead())
         except OncedError as error:
             follows_token = self.options.get("step") or self.options.get("operation", {}).get("resume")
             if error.code == "stale_token" and not follows_token:  # See section 3.7 of the specification.
@@ -2984,6 +3266,11 @@ class Operation:
         self.earlier_steps = reserved.get("steps") or []
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
+
+    def _take_ahead(self) -> dict[str, Any]:
+        """Returns the option that continues that try. No later call may find it."""
+        first, self._ahead = self._ahead, None
+        return {"_ahead": first} if first else {}
 
     def same_request(self, record: dict) -> bool:
         """Reports whether a record with another fingerprint is for the same request.
@@ -3111,7 +3398,7 @@ class Operation:
         target = {**self.target, "timeout": timeout}
         while self.outcome == "executed":
             try:
-                record = self.client.complete(self.key, self.token, self.response, **target)
+                record = self.client.complete(self.key, self.token, self.response, **target, **self._take_ahead())
                 self.recorded, self.expires = True, record.get("expires_at")
                 return
             except OncedError as error:
@@ -3305,6 +3592,85 @@ def _own_error(operation: Operation, error: BaseException) -> BaseException:
                      retry=error.retry if operation.can_change() else "stop")
     own.__cause__ = error
     return own
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Runs blocking functions for an event loop, so that the calls to the cluster continue while the loop is blocked.
+
+
+class _Inbox:
+    """Wakes the tasks whose functions have ended. Waking their loop is expensive, so they share that."""
+
+    def __init__(self) -> None:
+        self.ended: collections.deque[asyncio.Future[None]] = collections.deque()
+        self.is_announced = False
+
+    def add(self, future: asyncio.Future[None]) -> None:
+        self.ended.append(future)
+        if not self.is_announced:
+            self.is_announced = True
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                future.get_loop().call_soon_threadsafe(self.deliver)
+
+    def deliver(self) -> None:
+        self.is_announced = False
+        while self.ended:
+            future = self.ended.popleft()
+            if not future.done():
+                future.set_result(None)
+
+
+# The running jobs keep the inbox of their loop alive.
+_inboxes: weakref.WeakValueDictionary[asyncio.AbstractEventLoop, _Inbox] = weakref.WeakValueDictionary()
+
+
+async def _in_thread(function: Callable[..., Any], *args: Any, if_canceled: Callable[[Any], Any] | None = None,
+                     _after: _Member | None = None, **options: Any) -> Any:
+    """Runs a function in a thread. It continues if the caller is canceled. Its result is then passed to if_canceled.
+    _after is the first call that the function makes, which is tried in a batch before it starts."""
+    loop, context = asyncio.get_running_loop(), contextvars.copy_context()
+    inbox = _inboxes.get(loop) or _inboxes.setdefault(loop, _Inbox())
+    ended = loop.create_future()
+    running = threading.Lock()
+    running.acquire()
+    result: Any = None
+    error: BaseException | None = None
+
+    def run() -> None:
+        nonlocal result, error
+        try:
+            result = context.run(function, *args, **options)
+        except BaseException as raised:
+            error = raised
+        running.release()
+        inbox.add(ended)
+
+    if _after:
+        _after.then(run, lambda job: _submit(loop, job))
+    else:
+        _submit(loop, run)
+    try:
+        await ended
+    except asyncio.CancelledError:
+        if if_canceled:
+            _in_background(lambda: running.acquire() and error is None and if_canceled(result))
+        raise
+    if error is not None:
+        raise error
+    return result
+
+
+def _submit(loop: asyncio.AbstractEventLoop, function: Callable[[], Any]) -> None:
+    # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to the
+    # number of threads. They start when they are needed.
+    try:
+        _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
+    except RuntimeError:
+        if not threading.main_thread().is_alive():  # The process is ending.
+            raise
+        # The operating system allows no more threads at the moment. The function stays in the queue. Submitting one
+        # that does nothing tries again to start a thread.
+        loop.call_later(0.1, _submit, loop, int)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -5576,6 +5942,7 @@ class Client:
         self._current = 0  # the index of the node that gets the next call
         self._next_search = 0.0  # for the leader
         self._down_until = 0.0  # 0 if a node processed the last call
+        self._lanes = collections.defaultdict(_Lane)
         self._binding = _Binding(self, cluster_id or os.environ.get("ONCED_CLUSTER_ID", "").strip())
 
     @property
@@ -5639,19 +6006,18 @@ class Client:
         return NamedOperation(_Registration(self, name, function, options, is_async=False))
 
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
-                _limit=None, **options):
+                _limit=None, _ahead=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
         if isinstance(options.get("pays"), Pays):
             raise ValueError("reserve does not call the lookup of an order; pass pays to once instead")
         _note_protection()
         lease = _seconds("lease", lease)
-        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
-                  **_with_label_fields(options, self.log)}
-        sent = time.monotonic()
+        fields = _ahead.fields if _ahead else self._reserve_fields(lease, _tag, _limit, fingerprint=fingerprint, **options)
+        sent = _ahead.began if _ahead else time.monotonic()
         target = {"scope": scope, "account": account}
         try:
-            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, _ahead=_ahead, **target)
             while (not reserved["replayed"] and "question" not in reserved
                    and not self._binding.hold((scope or "", key, reserved.get("token")))):
                 # A holder on a replaced node has the same token. The next reservation gets another one.
@@ -5738,8 +6104,19 @@ class Client:
         except OncedError as error:
             self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
 
-    def _post(self, key, call, fields, member, *, scope="", **options) -> dict:
-        return self._call("POST", _path(key, call, scope), fields, member, **options)
+    def _post(self, key, call, fields, member, *, scope="", _ahead=None, **options) -> dict:
+        first = _ahead or _Member(self, key, call, fields, scope, **options)
+        try:
+            if not _ahead:
+                first.wait()
+            return first.decide(member) or self._call("POST", _path(key, call, scope), fields, member, **options,
+                                                      began=first.began, uncertain=first.uncertain)
+        finally:
+            first.has_left = True
+
+    def _reserve_fields(self, lease: Any, _tag: str, _limit: Any = None, **options: Any) -> dict:
+        return {"owner": secrets.token_hex(16) + _tag, "lease": lease, "timeout": _limit,
+                **_with_label_fields(options, self.log)}
 
     def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
         held = (options.get("scope") or "", key, token)
@@ -5748,18 +6125,17 @@ class Client:
             self._binding.drop(held)
         return result
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False) -> dict:
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False,
+              began=None, uncertain=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has. A quiet call leaves its failures to the caller."""
-        headers = {"Content-Type": "application/json"}
-        if self.token:
-            headers["Authorization"] = f"Bearer {self.token}"
+        held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
+        says that an earlier try may have taken effect."""
+        headers = self._headers()
         if account is not None:
             headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = time.monotonic() + _seconds("wait", wait)
+        wait_until = (began or time.monotonic()) + _seconds("wait", wait)
         deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
-        uncertain = False  # An earlier try may have taken effect.
         foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
@@ -5780,19 +6156,13 @@ class Client:
             if held and not binding.hold(held):
                 raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
-                body = fields and json.dumps(_with_durations({**fields, "wait": waiting}), ensure_ascii=False).encode()
+                body = fields and _encode_fields({**fields, "wait": waiting})
                 limit = min(max(left, 0.05), 5)
                 binding.verify(node, named, limit)
                 connection = node.connect()
                 sent = True
-                status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
-                binding.check(node, named, status, reply_headers, data)
-                result = _decode_result(status, reply_headers, data, member)
-                self._down_until = 0.0
-                if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
-                    self._next_search = time.monotonic() + 10
-                    _in_background(self._find_leader, daemon=True)
-                return result
+                response = node.send(connection, method, path, headers, body, limit + waiting)
+                return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
             except OncedError as reply:
@@ -5827,6 +6197,22 @@ class Client:
         error.uncertain = uncertain
         raise error
 
+    def _headers(self) -> dict[str, str]:
+        headers = {"Content-Type": "application/json"}
+        if self.token:
+            headers["Authorization"] = f"Bearer {self.token}"
+        return headers
+
+    def _accept(self, node: _Node, named: str, status: int, headers: dict, data: bytes, member: str) -> dict:
+        """Returns the result in a response, or raises its error."""
+        self._binding.check(node, named, status, headers, data)
+        result = _decode_result(status, headers, data, member)
+        self._down_until = 0.0
+        if headers.get("onced-role") == "follower" and time.monotonic() > self._next_search:
+            self._next_search = time.monotonic() + 10
+            _in_background(self._find_leader, daemon=True)
+        return result
+
     def _find_leader(self):
         """Makes later calls start with the leader, because a follower has to forward them."""
         for index, node in enumerate(self.nodes):
@@ -5837,7 +6223,7 @@ class Client:
                 self._binding.check(node, named, status, headers, data)
             except (OSError, http.client.HTTPException, _OtherCluster):
                 continue
-            if headers.get("Onced-Role") == "leader":
+            if headers.get("onced-role") == "leader":
                 self._current = index
 
 
@@ -6780,21 +7166,24 @@ class _Middleware:
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
 
-    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
+    def begin(self, route: _Route, request: Request, account: Any, _prepared: Operation | None = None) -> Operation | _Reply:
         """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
         try:
-            operation = self.prepare(route, request, account)
+            operation = _prepared or self.prepare(route, request, account)
         except OncedError as error:
             return self.refuse(error, request=request)
         if isinstance(outer := _current.get(), _Observation):
             outer.step_aside(operation)
-        wait = self.navigation_wait if _is_navigation(request) else self.wait
+        wait = self._wait_of(request)
         try:
             stored = _find_without_order(operation, wait, request._no_order) if request._no_order else operation.reserve(wait)
         except OncedError as error:
             return self.refuse_reserve(error, request)
         operation.watch.hooked = _install_hooks()
         return self.replay(stored, request) if stored else self.confirm(operation, request)
+
+    def _wait_of(self, request: Request) -> float:
+        return self.navigation_wait if self.navigation_wait != self.wait and _is_navigation(request) else self.wait
 
     def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
@@ -6836,9 +7225,9 @@ class _Middleware:
         """Returns the state that the mode "observe" needs. Call it through _shared."""
         return _Observer(self)
 
-    def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
+    def end(self, operation: Operation, recorder: _Recorder, request: Request, _ending: tuple | None = None) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
-        outcome, stored, reason = self.ending(recorder, request)
+        outcome, stored, reason = _ending or self.ending(recorder, request)
         status, headers = recorder.status, _end_to_end(recorder.headers)
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
@@ -6919,6 +7308,49 @@ def _running(operation):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Lets the requests of an event loop share a thread, because switching between threads would be their largest cost.
+#
+# The loop prepares the first try of a call, and puts it into a batch. The usual blocking code runs afterward, and finds
+# that try in Operation._ahead. After a success, it has nothing to wait for, so it runs in the thread of the batch. The loop
+# itself never calls the cluster, so a lease is renewed even if a handler blocks the loop during the reserve.
+
+_MAX_LOOP_BYTES = 16 << 10  # A larger body would occupy the loop for too long.
+
+
+def _suits_loop(middleware: _Middleware, size: int) -> bool:
+    """The end of an operation waits for its steps, and a subclass of Client can change the calls."""
+    return size <= _MAX_LOOP_BYTES and not middleware.policy.steps and type(middleware.client) is Client
+
+
+async def _begin_async(middleware: _Middleware, route: _Route, request: Request, account: Any) -> Any:
+    """Is like _Middleware.begin."""
+    operation = first = None
+    is_plain = account is None or type(account) in (str, int, UUID)  # The text of another one can need a query.
+    if is_plain and _suits_loop(middleware, len(request.body)) and not request._no_order and not _current.get():
+        with contextlib.suppress(OncedError):  # begin refuses the request.
+            operation = middleware.prepare(route, request, account)
+    # A shorter lease can need a renewal first. In an outage, a reserve has no time for a batch.
+    if operation and operation.lease >= 1 and not operation.client._down_until:
+        fields = operation.client._reserve_fields(_tag=operation.tag, **operation.options)
+        first = operation._ahead = _Member(operation.client, operation.key, "reserve", fields, **operation.target,
+                                           wait=middleware._wait_of(request))
+    return await _in_thread(middleware.begin, route, request, account, operation, if_canceled=_abandon, _after=first)
+
+
+async def _end_async(middleware: _Middleware, operation: Operation, recorder: _Recorder, request: Request) -> Any:
+    """Is like _Middleware.end."""
+    ending = first = None
+    if _suits_loop(middleware, recorder.size) and not operation.ended:
+        ending = outcome, response, _ = middleware.ending(recorder, request)
+        if outcome == "executed":
+            operation.end(*ending)
+            fields = {"token": operation.token, "response": response}
+            first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target,
+                                               held=(middleware.scope or "", operation.key, operation.token))
+    return await _in_thread(middleware.end, operation, recorder, request, ending, _after=first)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The middleware for ASGI, such as FastAPI and Starlette.
 
 
@@ -6928,6 +7360,7 @@ class ASGIMiddleware(_Middleware):
     def __init__(self, app, protect, **options):
         super().__init__(app, protect, **options)
         self.running = set()  # the tasks of protected requests
+        self._account_blocks = self.account and not inspect.iscoroutinefunction(self.account)
 
     async def __call__(self, scope, receive, send):
         if scope["type"] == "lifespan":
@@ -6986,7 +7419,7 @@ class ASGIMiddleware(_Middleware):
         try:
             operation = admitted
             if not isinstance(admitted, _Reply):
-                operation = await _in_thread(self.begin, route, request, admitted, if_canceled=_abandon)
+                operation = await _begin_async(self, route, request, admitted)
             while isinstance(operation, Operation) and not operation.is_fresh():
                 operation = await _in_thread(self.confirm, operation, request, if_canceled=_abandon)
             if isinstance(operation, _Reply):
@@ -7001,7 +7434,7 @@ class ASGIMiddleware(_Middleware):
         """Is like admit. Synchronous functions run in a thread."""
         if self.key and self.optional:
             await self.find_key_async(request)
-        account = await _awaited(await _in_thread(self.identify, request) if self.account else self.identify(request))
+        account = await _awaited(await _in_thread(self.identify, request) if self._account_blocks else self.identify(request))
         if self.key:
             name = self.check_account(account) if self.account else None
             if not self.optional:
@@ -7037,7 +7470,7 @@ class ASGIMiddleware(_Middleware):
             return {"type": "http.disconnect"}
 
         async def finish() -> None:
-            await channel.send_reply(await _in_thread(self.end, operation, recorder, request))
+            await channel.send_reply(await _end_async(self, operation, recorder, request))
 
         async def finish_if_final() -> None:
             nonlocal finishing

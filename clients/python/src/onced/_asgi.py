@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import inspect
 import threading
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from ._background import _awaited, _in_thread, _join, _outlast, _shared, _threads
+from ._ahead import _begin_async, _end_async
+from ._background import _awaited, _join, _outlast, _shared, _threads
 from ._callbacks import _loop
 from ._errors import OncedError, _Unprotected, _incomplete_body, _too_large
 from ._hooks import _current, _watch_route
@@ -20,6 +22,7 @@ from ._recorder import _Recorder, _Reply
 from ._refusals import _own_error
 from ._request import Request
 from ._unmatched import _Passage, _passage_of
+from ._workers import _in_thread
 
 
 class ASGIMiddleware(_Middleware):
@@ -28,6 +31,7 @@ class ASGIMiddleware(_Middleware):
     def __init__(self, app, protect, **options):
         super().__init__(app, protect, **options)
         self.running = set()  # the tasks of protected requests
+        self._account_blocks = self.account and not inspect.iscoroutinefunction(self.account)
 
     async def __call__(self, scope, receive, send):
         if scope["type"] == "lifespan":
@@ -86,7 +90,7 @@ class ASGIMiddleware(_Middleware):
         try:
             operation = admitted
             if not isinstance(admitted, _Reply):
-                operation = await _in_thread(self.begin, route, request, admitted, if_canceled=_abandon)
+                operation = await _begin_async(self, route, request, admitted)
             while isinstance(operation, Operation) and not operation.is_fresh():
                 operation = await _in_thread(self.confirm, operation, request, if_canceled=_abandon)
             if isinstance(operation, _Reply):
@@ -101,7 +105,7 @@ class ASGIMiddleware(_Middleware):
         """Is like admit. Synchronous functions run in a thread."""
         if self.key and self.optional:
             await self.find_key_async(request)
-        account = await _awaited(await _in_thread(self.identify, request) if self.account else self.identify(request))
+        account = await _awaited(await _in_thread(self.identify, request) if self._account_blocks else self.identify(request))
         if self.key:
             name = self.check_account(account) if self.account else None
             if not self.optional:
@@ -137,7 +141,7 @@ class ASGIMiddleware(_Middleware):
             return {"type": "http.disconnect"}
 
         async def finish() -> None:
-            await channel.send_reply(await _in_thread(self.end, operation, recorder, request))
+            await channel.send_reply(await _end_async(self, operation, recorder, request))
 
         async def finish_if_final() -> None:
             nonlocal finishing

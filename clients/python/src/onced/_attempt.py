@@ -18,7 +18,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from ._background import _awaited, _in_background, _in_thread
+from ._background import _awaited, _in_background
 from ._declines import _MARK, _declines, _mark_if_declined
 from ._errors import OncedError
 from ._forks import _freed_in_children
@@ -31,6 +31,7 @@ from ._signal import Signal
 from ._steps import _OperationWithSteps, _StepOperation, _fails_again
 from ._transactions import _close_django_connections
 from ._transport import _json_object, _shorten
+from ._workers import _in_thread
 
 if TYPE_CHECKING:
     from ._named import _Registration

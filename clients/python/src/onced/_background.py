@@ -14,7 +14,6 @@ import sys
 import threading
 import time
 import weakref
-from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 
@@ -88,37 +87,6 @@ def _shared(create, *args):
     """Returns the object that create returns for this process. It is created when it is first used, because gevent can
     replace all locks after this file is imported."""
     return _process.get(create) or _process.setdefault(create, create(*args))
-
-
-async def _in_thread(function, *args, if_canceled=None, **options):
-    """Runs a function in a thread. It continues if the caller is canceled. Its result is then passed to if_canceled."""
-    loop, context, future = asyncio.get_running_loop(), contextvars.copy_context(), Future()
-
-    def run():
-        try:
-            future.set_result(context.run(function, *args, **options))
-        except BaseException as error:
-            future.set_exception(error)
-
-    def submit(function):
-        # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to
-        # the number of threads. They start when they are needed.
-        try:
-            _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
-        except RuntimeError:
-            if not threading.main_thread().is_alive():  # The process is ending.
-                raise
-            # The operating system allows no more threads at the moment. The function stays in the queue. Another call of
-            # submit, with a function that does nothing, tries again to start a thread.
-            loop.call_later(0.1, submit, int)
-
-    submit(run)
-    try:
-        return await asyncio.shield(asyncio.wrap_future(future))
-    except asyncio.CancelledError:
-        if if_canceled:
-            _in_background(lambda: future.exception() or if_canceled(future.result()))
-        raise
 
 
 async def _awaited(value: Any) -> Any:

@@ -148,8 +148,8 @@ class _Binding:
 
     def observe(self, node: _Node, status: int, headers: Any) -> _Identity | None:
         """Returns the identity in the headers of a response. Earlier releases and proxies send none."""
-        members = headers.get("Onced-Members", "")
-        identity = _Identity(headers.get("Onced-Cluster", ""), int(members)) if members.isdecimal() else None
+        members = headers.get("onced-members", "")
+        identity = _Identity(headers.get("onced-cluster", ""), int(members)) if members.isdecimal() else None
         if identity or status < 500:  # The error of a proxy says nothing about its nodes.
             node.enforces = bool(identity)
         return self.count(identity)

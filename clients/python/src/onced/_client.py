@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import functools
 import http.client
 import inspect
 import itertools
-import json
 import logging
 import os
 import random
@@ -17,7 +17,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._background import _Cancels, _in_background, _in_thread, _shared
+from ._background import _Cancels, _in_background, _shared
+from ._batches import _Lane, _Member
 from ._binding import _Binding, _OtherCluster
 from ._callbacks import _Callbacks, _loop
 from ._durations import _in_seconds, _seconds
@@ -38,9 +39,10 @@ from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
 from ._transactions import _name_of, _warn_of_transaction, _warn_of_transaction_async
-from ._transport import _Node, _decode_result, _path, _shorten, _with_durations
+from ._transport import _Node, _decode_result, _encode_fields, _path, _shorten
 from ._uncompared import _warn_of_uncompared
 from ._unmatched import _note_protection
+from ._workers import _in_thread
 
 
 class Client:
@@ -72,6 +74,7 @@ class Client:
         self._current = 0  # the index of the node that gets the next call
         self._next_search = 0.0  # for the leader
         self._down_until = 0.0  # 0 if a node processed the last call
+        self._lanes = collections.defaultdict(_Lane)
         self._binding = _Binding(self, cluster_id or os.environ.get("ONCED_CLUSTER_ID", "").strip())
 
     @property
@@ -135,19 +138,18 @@ class Client:
         return NamedOperation(_Registration(self, name, function, options, is_async=False))
 
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
-                _limit=None, **options):
+                _limit=None, _ahead=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
         if isinstance(options.get("pays"), Pays):
             raise ValueError("reserve does not call the lookup of an order; pass pays to once instead")
         _note_protection()
         lease = _seconds("lease", lease)
-        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
-                  **_with_label_fields(options, self.log)}
-        sent = time.monotonic()
+        fields = _ahead.fields if _ahead else self._reserve_fields(lease, _tag, _limit, fingerprint=fingerprint, **options)
+        sent = _ahead.began if _ahead else time.monotonic()
         target = {"scope": scope, "account": account}
         try:
-            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, _ahead=_ahead, **target)
             while (not reserved["replayed"] and "question" not in reserved
                    and not self._binding.hold((scope or "", key, reserved.get("token")))):
                 # A holder on a replaced node has the same token. The next reservation gets another one.
@@ -234,8 +236,19 @@ class Client:
         except OncedError as error:
             self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
 
-    def _post(self, key, call, fields, member, *, scope="", **options) -> dict:
-        return self._call("POST", _path(key, call, scope), fields, member, **options)
+    def _post(self, key, call, fields, member, *, scope="", _ahead=None, **options) -> dict:
+        first = _ahead or _Member(self, key, call, fields, scope, **options)
+        try:
+            if not _ahead:
+                first.wait()
+            return first.decide(member) or self._call("POST", _path(key, call, scope), fields, member, **options,
+                                                      began=first.began, uncertain=first.uncertain)
+        finally:
+            first.has_left = True
+
+    def _reserve_fields(self, lease: Any, _tag: str, _limit: Any = None, **options: Any) -> dict:
+        return {"owner": secrets.token_hex(16) + _tag, "lease": lease, "timeout": _limit,
+                **_with_label_fields(options, self.log)}
 
     def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
         held = (options.get("scope") or "", key, token)
@@ -244,18 +257,17 @@ class Client:
             self._binding.drop(held)
         return result
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False) -> dict:
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False,
+              began=None, uncertain=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has. A quiet call leaves its failures to the caller."""
-        headers = {"Content-Type": "application/json"}
-        if self.token:
-            headers["Authorization"] = f"Bearer {self.token}"
+        held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
+        says that an earlier try may have taken effect."""
+        headers = self._headers()
         if account is not None:
             headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = time.monotonic() + _seconds("wait", wait)
+        wait_until = (began or time.monotonic()) + _seconds("wait", wait)
         deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
-        uncertain = False  # An earlier try may have taken effect.
         foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
@@ -276,19 +288,13 @@ class Client:
             if held and not binding.hold(held):
                 raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
-                body = fields and json.dumps(_with_durations({**fields, "wait": waiting}), ensure_ascii=False).encode()
+                body = fields and _encode_fields({**fields, "wait": waiting})
                 limit = min(max(left, 0.05), 5)
                 binding.verify(node, named, limit)
                 connection = node.connect()
                 sent = True
-                status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
-                binding.check(node, named, status, reply_headers, data)
-                result = _decode_result(status, reply_headers, data, member)
-                self._down_until = 0.0
-                if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
-                    self._next_search = time.monotonic() + 10
-                    _in_background(self._find_leader, daemon=True)
-                return result
+                response = node.send(connection, method, path, headers, body, limit + waiting)
+                return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
             except OncedError as reply:
@@ -323,6 +329,22 @@ class Client:
         error.uncertain = uncertain
         raise error
 
+    def _headers(self) -> dict[str, str]:
+        headers = {"Content-Type": "application/json"}
+        if self.token:
+            headers["Authorization"] = f"Bearer {self.token}"
+        return headers
+
+    def _accept(self, node: _Node, named: str, status: int, headers: dict, data: bytes, member: str) -> dict:
+        """Returns the result in a response, or raises its error."""
+        self._binding.check(node, named, status, headers, data)
+        result = _decode_result(status, headers, data, member)
+        self._down_until = 0.0
+        if headers.get("onced-role") == "follower" and time.monotonic() > self._next_search:
+            self._next_search = time.monotonic() + 10
+            _in_background(self._find_leader, daemon=True)
+        return result
+
     def _find_leader(self):
         """Makes later calls start with the leader, because a follower has to forward them."""
         for index, node in enumerate(self.nodes):
@@ -333,7 +355,7 @@ class Client:
                 self._binding.check(node, named, status, headers, data)
             except (OSError, http.client.HTTPException, _OtherCluster):
                 continue
-            if headers.get("Onced-Role") == "leader":
+            if headers.get("onced-role") == "leader":
                 self._current = index
 
 

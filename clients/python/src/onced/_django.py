@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
 from ._asgi import _Channel
-from ._background import _awaited, _in_thread
+from ._background import _awaited
 from ._declines import _passed_marks
 from ._errors import OncedError, _Unprotected, _incomplete_body, _too_large
 from ._hooks import _current, _is_rest_framework
@@ -27,6 +27,7 @@ from ._responses import _values
 from ._transactions import _warn_of_transaction
 from ._unmatched import _Passage, _passage_of
 from ._wsgi import _request_of_environ
+from ._workers import _in_thread
 
 
 class DjangoMiddleware(_Middleware):

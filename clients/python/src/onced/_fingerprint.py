@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import functools
 import hashlib
 import hmac
 import json
@@ -12,13 +13,14 @@ from urllib.parse import unquote_to_bytes
 
 from ._responses import _values
 
+_KEYED_DIGEST = hmac.new(hmac.digest(b"", b"onced gateway fingerprint v1", "sha256"), digestmod=hashlib.sha256)
+
 
 def fingerprint(method: str, path: str, query: str, headers, body: bytes, sort_form: bool = False) -> str:
     """Returns a digest of a request. It is equal for two requests with the same meaning, also if the gateway or a
     client for another language computes it. The path is escaped. Text contains one character for each byte. With
     sort_form, the order of different form fields does not matter."""
-    key = hmac.new(b"", b"onced gateway fingerprint v1", hashlib.sha256).digest()
-    out = hmac.new(key, digestmod=hashlib.sha256)
+    out = _KEYED_DIGEST.copy()
     content_type, coding = _values(headers, "content-type"), "".join(_values(headers, "content-encoding")[:1])
     kind, parameters = _parse_media_type(content_type)
     boundary = parameters.get("boundary", "")
@@ -59,6 +61,7 @@ def _part(data) -> bytes:
     return _number(len(data)) + data
 
 
+@functools.lru_cache(1024)
 def _number(n) -> bytes:
     out = bytearray()
     while n >= 128:

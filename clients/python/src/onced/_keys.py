@@ -29,6 +29,8 @@ def _is_nobody(account: Any) -> bool:
 def _account_name(account: Any) -> str:
     """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
     name = str(account)
+    if type(account) in (str, int) and " at 0x" not in name:
+        return name
     vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
     kinds = bool, Mapping, set, frozenset, type, BaseException, Awaitable, Iterator, Future, functools.partial
     if vague or isinstance(account, kinds) or inspect.isroutine(account) or _is_anonymous(account):

@@ -373,21 +373,24 @@ class _Middleware:
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
 
-    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
+    def begin(self, route: _Route, request: Request, account: Any, _prepared: Operation | None = None) -> Operation | _Reply:
         """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
         try:
-            operation = self.prepare(route, request, account)
+            operation = _prepared or self.prepare(route, request, account)
         except OncedError as error:
             return self.refuse(error, request=request)
         if isinstance(outer := _current.get(), _Observation):
             outer.step_aside(operation)
-        wait = self.navigation_wait if _is_navigation(request) else self.wait
+        wait = self._wait_of(request)
         try:
             stored = _find_without_order(operation, wait, request._no_order) if request._no_order else operation.reserve(wait)
         except OncedError as error:
             return self.refuse_reserve(error, request)
         operation.watch.hooked = _install_hooks()
         return self.replay(stored, request) if stored else self.confirm(operation, request)
+
+    def _wait_of(self, request: Request) -> float:
+        return self.navigation_wait if self.navigation_wait != self.wait and _is_navigation(request) else self.wait
 
     def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
@@ -429,9 +432,9 @@ class _Middleware:
         """Returns the state that the mode "observe" needs. Call it through _shared."""
         return _Observer(self)
 
-    def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
+    def end(self, operation: Operation, recorder: _Recorder, request: Request, _ending: tuple | None = None) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
-        outcome, stored, reason = self.ending(recorder, request)
+        outcome, stored, reason = _ending or self.ending(recorder, request)
         status, headers = recorder.status, _end_to_end(recorder.headers)
         operation.end(outcome, stored, reason)
         operation.record_or_continue()

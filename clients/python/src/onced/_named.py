@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from ._attempt import _Attempt, _replayed_call
-from ._background import _in_thread, _shared
+from ._background import _shared
 from ._callbacks import _loop, _running_loop
 from ._closing import _Attempts, _Closing, _pauses_until_idle
 from ._declines import _check_declined
@@ -35,6 +35,7 @@ from ._polling import _Polling, _pollers
 from ._reloads import _Origin
 from ._transactions import (_close_django_connections, _name_of, _own_django_thread, _warn_of_transaction,
                             _warn_of_transaction_async)
+from ._workers import _in_thread
 
 if TYPE_CHECKING:
     from ._client import Client

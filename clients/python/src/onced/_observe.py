@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterator, Generator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from ._background import _in_background, _in_thread, _shared
+from ._background import _in_background, _shared
 from ._client import Client
 from ._errors import OncedError, _Unprotected
 from ._hooks import _Watch, _current, _install_hooks
@@ -28,6 +28,7 @@ from ._request import Request
 from ._responses import _values
 from ._routes import _Route
 from ._transport import _shorten
+from ._workers import _in_thread
 
 if TYPE_CHECKING:
     from ._middleware import _Middleware

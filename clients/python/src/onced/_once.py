@@ -7,11 +7,12 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from ._background import _awaited, _in_thread
+from ._background import _awaited
 from ._declines import _mark_if_declined
 from ._operation import Operation
 from ._refusals import _own_error
 from ._results import _store_result, _stored_result
+from ._workers import _in_thread
 
 
 def _check_function(what: str, function: Any) -> None:

@@ -21,6 +21,7 @@ from ._signal import Signal
 from ._transport import _parse_time
 
 if TYPE_CHECKING:
+    from ._batches import _Member
     from ._lookups import Question
     from ._steps import Step
 
@@ -52,6 +53,7 @@ class Operation:
     has_steps = False  # It has effects only in steps.
     declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
     would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
+    _ahead: _Member | None = None  # the first try of its next call, if an event loop has already made that
 
     def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
@@ -106,10 +108,10 @@ class Operation:
 
     def reserve(self, wait=0) -> dict | None:
         """Returns None if this process has the reservation, or the replay of a completed operation."""
-        sent, timeout = time.monotonic(), self.client._reserve_timeout()
+        sent, timeout = self._ahead.began if self._ahead else time.monotonic(), self.client._reserve_timeout()
         try:
             reserved = self.client.reserve(self.key, **self.options, **self.target, wait=wait, timeout=timeout,
-                                           _tag=self.tag)
+                                           _tag=self.tag, **self._take_ahead())
         except OncedError as error:
             follows_token = self.options.get("step") or self.options.get("operation", {}).get("resume")
             if error.code == "stale_token" and not follows_token:  # See section 3.7 of the specification.
@@ -132,6 +134,11 @@ class Operation:
         self.earlier_steps = reserved.get("steps") or []
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
+
+    def _take_ahead(self) -> dict[str, Any]:
+        """Returns the option that continues that try. No later call may find it."""
+        first, self._ahead = self._ahead, None
+        return {"_ahead": first} if first else {}
 
     def same_request(self, record: dict) -> bool:
         """Reports whether a record with another fingerprint is for the same request.
@@ -259,7 +266,7 @@ class Operation:
         target = {**self.target, "timeout": timeout}
         while self.outcome == "executed":
             try:
-                record = self.client.complete(self.key, self.token, self.response, **target)
+                record = self.client.complete(self.key, self.token, self.response, **target, **self._take_ahead())
                 self.recorded, self.expires = True, record.get("expires_at")
                 return
             except OncedError as error:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-from ._background import _in_thread, _shared
+from ._background import _shared
 from ._callbacks import _loop, _running_loop
 from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._forks import _freed_in_children
@@ -31,6 +31,7 @@ from ._results import _stored_result
 from ._settling import _SettlingOperation
 from ._signal import Signal
 from ._transactions import _atomic_database, _atomic_database_async, _refuse_transaction
+from ._workers import _in_thread
 
 if TYPE_CHECKING:
     from ._policy import _Policy

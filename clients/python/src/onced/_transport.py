@@ -15,6 +15,7 @@ from urllib.parse import quote, urlencode, urlsplit
 
 from ._durations import _DURATIONS, _seconds
 from ._errors import CODES, OncedError
+from ._exchange import _Incoming, _request_bytes
 from ._limits import MAX_IDLE
 
 
@@ -36,7 +37,7 @@ def _tls_context() -> ssl.SSLContext:
 
 
 class _Node:
-    """The address of a node, and its idle connections. http.client never repeats a request by itself."""
+    """The address of a node, and its idle connections."""
 
     def __init__(self, url):
         self.url = url.strip().rstrip("/")
@@ -45,6 +46,9 @@ class _Node:
             raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
         self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
         self.tls = _tls_context() if parts.scheme == "https" else None
+        host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
+        self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
+        self.alone_until = 0.0  # A batch has failed.
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
@@ -75,14 +79,15 @@ class _Node:
         try:
             connection.sock.settimeout(timeout)
             # A node refuses a body that is too large without reading it, and closes the connection after its response.
+            is_sent = False
             with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
-                connection.request(method, path, body, headers)
-            response = connection.getresponse()
-            data = response.read()
+                connection.sock.sendall(_request_bytes(method, path, {"Host": self.authority, **headers}, body))
+                is_sent = True
+            response = _Incoming(connection.sock)
         except BaseException:
             connection.close()
             raise
-        if response.will_close or headers.get("Connection") == "close":
+        if not is_sent or not response.is_reusable or headers.get("Connection") == "close":
             connection.close()
         else:
             now = time.monotonic()
@@ -90,7 +95,7 @@ class _Node:
             with contextlib.suppress(IndexError):  # Another thread can take the last connection.
                 while now - self.idle[0][1] > MAX_IDLE:
                     self.idle.pop(0)[2].close()
-        return response.status, response.headers, data
+        return response.status, response.headers, response.body
 
 
 def _is_open(sock) -> bool:
@@ -109,13 +114,17 @@ def _decode_result(status, headers, data, member) -> dict:
     body = _json_object(data)
     if 200 <= status < 300 and member in body or status == 204 and not member:
         return body
-    is_problem = headers.get("Content-Type", "").partition(";")[0].strip() == "application/problem+json"
-    body = body if is_problem else {}
+    is_problem = headers.get("content-type", "").partition(";")[0].strip() == "application/problem+json"
+    raise _error_of(status, body if is_problem else {})
+
+
+def _error_of(status: int, body: dict) -> OncedError:
+    """Returns the error for a problem of a node. The body of any other response is empty."""
     code = body.get("code") if body.get("code") in CODES else "unavailable"
     detail = body.get("detail") or f"unexpected response with status {status}"
     error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
-    error.final = code != "unavailable" or 400 <= status < 500 and is_problem  # also a code of a newer release
-    raise error
+    error.final = code != "unavailable" or 400 <= status < 500 and bool(body)  # also a code of a newer release
+    return error
 
 
 def _json_object(data) -> dict:
@@ -132,6 +141,13 @@ def _path(key, call, scope) -> str:
     escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
     path = f"/v1/keys/{escaped}/{call}".rstrip("/")
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
+
+
+_compact_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+
+
+def _encode_fields(fields: dict) -> bytes:
+    return _compact_json(_with_durations(fields)).encode()
 
 
 def _with_durations(fields) -> dict:
