@@ -129,9 +129,14 @@ func (b *benchmark) save() error {
 	if chart := b.report.GrowthChart(); chart != nil {
 		files["growth.svg"] = chart
 	}
-	err = os.MkdirAll(b.out, 0o755)
+	return writeFiles(b.out, files)
+}
+
+// writeFiles creates dir if it is missing, and writes the files to it.
+func writeFiles(dir string, files map[string][]byte) error {
+	err := os.MkdirAll(dir, 0o755)
 	for name, content := range files {
-		err = errors.Join(err, os.WriteFile(filepath.Join(b.out, name), content, 0o644))
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), content, 0o644))
 	}
 	return err
 }

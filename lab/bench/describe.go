@@ -17,18 +17,14 @@ import (
 
 // describe adds the machine, the settings, and the versions to the report.
 func (b *benchmark) describe() error {
-	sync, err := syncTime(b.scratch)
+	machine, err := describeMachine(b.scratch, b.syncDelay)
 	if err != nil {
-		return fmt.Errorf("measuring a disk sync: %w", err)
+		return err
 	}
-	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease")
-	b.report.Info = []string{
-		time.Now().UTC().Format("2006-01-02 15:04 UTC"),
-		fmt.Sprintf("%d CPUs%s, Linux %s, %s", runtime.NumCPU(), cpuModel(), strings.TrimSpace(string(kernel)), runtime.Version()),
-		fmt.Sprintf("Disk sync: %.2f ms (median for writes of 4 KiB), including a delay of %s", milliseconds(sync), b.syncDelay),
+	b.report.Info = append(machine,
 		fmt.Sprintf("Random UUIDs, responses of %d bytes, a table filled with %s keys", responseBytes, report.Number(float64(b.fill))),
 		fmt.Sprintf("Measurements of %s (pairs with %d callers, steady) and %s (others), tombstones of %s", b.duration, mainCallers, b.short, b.tombstone),
-	}
+	)
 	if b.runs > 1 {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("Medians of %d runs (lowest–highest)", b.runs))
 	}
@@ -43,6 +39,20 @@ func (b *benchmark) describe() error {
 	}
 	b.report.Info = slices.DeleteFunc(b.report.Info, func(line string) bool { return line == "" })
 	return nil
+}
+
+// describeMachine returns the date, the CPUs, and the speed of the disk that contains dir.
+func describeMachine(dir string, syncDelay time.Duration) ([]string, error) {
+	sync, err := syncTime(dir)
+	if err != nil {
+		return nil, fmt.Errorf("measuring a disk sync: %w", err)
+	}
+	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	return []string{
+		time.Now().UTC().Format("2006-01-02 15:04 UTC"),
+		fmt.Sprintf("%d CPUs%s, Linux %s, %s", runtime.NumCPU(), cpuModel(), strings.TrimSpace(string(kernel)), runtime.Version()),
+		fmt.Sprintf("Disk sync: %.2f ms (median for writes of 4 KiB), including a delay of %s", milliseconds(sync), syncDelay),
+	}, nil
 }
 
 // cpuModel returns the model of the CPU in parentheses, or "" if the kernel does not report it.

@@ -1,6 +1,6 @@
 // Command bench compares onced with other stores that services use for idempotency keys: etcd,
 // Redis, and PostgreSQL. Start it with lab/bench/run. docs/internals/benchmark.md describes the
-// method.
+// method. With the argument apps, it measures what protection costs an application.
 //
 // The systems run one at a time and take turns, so that other load on the machine affects all of
 // them equally.
@@ -36,6 +36,8 @@ func main() {
 		err = serveFrontend(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == "raft":
 		err = serveRaft(ctx, os.Args[2:])
+	case len(os.Args) > 1 && os.Args[1] == "apps":
+		err = runApps(ctx, os.Args[2:])
 	default:
 		err = run(ctx, os.Args[1:])
 	}

@@ -340,12 +340,16 @@ check_site() {
 check_labels() { ONCED_LONG=1 browser_test -v -timeout 45m; }
 
 check_bench() {
-	local -r selected=(. ./frontend/... ./report ./system ./clients)
+	local -r selected=(. ./frontend/... ./report ./system ./clients ./internal/...)
 	cd lab/bench || return
 	go list -deps "${selected[@]}" >/dev/null || skip_check 'the Go modules of lab/bench cannot be downloaded'
 	go vet "${selected[@]}" && go_test "${selected[@]}" || return
 	./run --systems onced,raft,memory --workloads pairs,charge,crash,client,stages,growth --runs 1 --keys 100 --duration 300ms \
-		--callers 64 --charge-callers 64 --fill 1000 --growth-keys 3000 --out "$scratch/bench"
+		--callers 64 --charge-callers 64 --fill 1000 --growth-keys 3000 --out "$scratch/bench" || return
+	want_setup npm 'the applications' && want_setup pip 'the applications' || return 0
+	has redis-server || { skip_part 'the applications' "$(absent redis-server redis-server)"; return; }
+	./run apps --nodes 1 --runs 1 --callers 4 --duration 100ms --warm-up 32 --out "$scratch/bench" &&
+		./run apps --nodes 1 --only express --memory 100
 }
 
 check_systemd() {

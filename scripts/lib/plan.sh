@@ -42,7 +42,7 @@ packages all timed binary npm pip
 bundlers all timed binary
 conform all timed binary
 site all timed binary npm-site
-bench all timed binary
+bench all timed binary npm pip
 release long timed
 install long timed
 goinstall long timed binary
