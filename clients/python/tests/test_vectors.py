@@ -433,9 +433,9 @@ FAULTS = [
     ("failover", "a refusal is final", "if error.final:", "if False:"),
     ("failover", "an uncertain reserve is canceled", 'if error.uncertain and "owner" not in options:', "if False:"),
     ("failover", "a late reservation is not used", 'if not reserved.get("repeated") or', "if True or"),
-    ("failover", "an error of a proxy is not final", "400 <= status < 500 and is_problem", "400 <= status < 500"),
-    ("failover", "all tries have the same owner", 'json.dumps(_with_durations({**fields, "wait": waiting})',
-     'json.dumps(_with_durations({**fields, "owner": secrets.token_hex(8), "wait": waiting})'),
+    ("failover", "an error of a proxy is not final", "400 <= status < 500 and bool(body)", "400 <= status < 500"),
+    ("failover", "all tries have the same owner", '_encode_fields({**fields, "wait": waiting})',
+     '_encode_fields({**fields, "owner": secrets.token_hex(8), "wait": waiting})'),
 ]
 
 
