@@ -76,7 +76,7 @@ func newReportProxy(t *testing.T, p *provider) *reportProxy {
 		switch isReport := r.URL.Path == "/v1/reports"; {
 		case x.down.Load() && isReport:
 			w.WriteHeader(http.StatusBadGateway)
-		case x.down.Load() && strings.HasSuffix(r.URL.Path, "/reserve"): // a refusal, because an outage takes 10 seconds
+		case x.down.Load() && hasReserve(r): // a refusal, because an outage takes 10 seconds
 			wire.WriteProblem(w, onced.Problemf(onced.CodeRateLimited, "too many requests"), 0)
 		case isReport:
 			body, _ := io.ReadAll(r.Body)
@@ -96,6 +96,11 @@ func newReportProxy(t *testing.T, p *provider) *reportProxy {
 	}))
 	t.Cleanup(x.Close)
 	return x
+}
+
+func hasReserve(r *http.Request) bool {
+	isReserve := func(c call) bool { return c.stage == reserving }
+	return strings.HasSuffix(r.URL.Path, "/reserve") || slices.ContainsFunc(callsInBatch(r), isReserve)
 }
 
 func (x *reportProxy) add(report onced.Report) {

@@ -3,7 +3,9 @@
 package frameworks
 
 import (
+	"bytes"
 	"crypto/rand"
+	"encoding/json"
 	"io"
 	"log"
 	"net/http"
@@ -59,6 +61,12 @@ func newProvider(t *testing.T, node string) *provider {
 		p.pass(call{stage(r.PathValue("call")), r.PathValue("key")})
 		proxy.ServeHTTP(w, r)
 	})
+	mux.HandleFunc("POST /v1/batch", func(w http.ResponseWriter, r *http.Request) {
+		for _, c := range callsInBatch(r) {
+			p.pass(c)
+		}
+		proxy.ServeHTTP(w, r)
+	})
 	mux.HandleFunc("POST /charge", func(w http.ResponseWriter, r *http.Request) {
 		key, id := r.URL.Query().Get("key"), "ch_"+rand.Text()
 		p.mu.Lock()
@@ -73,6 +81,21 @@ func newProvider(t *testing.T, node string) *provider {
 	p.Server = httptest.NewServer(mux)
 	t.Cleanup(p.Close)
 	return p
+}
+
+// callsInBatch returns the calls in r if it is a batch. The body can be read again afterward.
+func callsInBatch(r *http.Request) (calls []call) {
+	if r.URL.Path != "/v1/batch" {
+		return nil
+	}
+	body, _ := io.ReadAll(r.Body) // The node refuses an incomplete or invalid batch.
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	var batch struct{ Operations []struct{ Op, Key string } }
+	_ = json.Unmarshal(body, &batch)
+	for _, o := range batch.Operations {
+		calls = append(calls, call{stage(o.Op), o.Key})
+	}
+	return calls
 }
 
 // hold delays the next call of a key at a stage until the hold is released, or the test ends.
