@@ -31,8 +31,13 @@ func long(t *testing.T, programs ...string) {
 // conform tests a client, and returns the output and whether the client has passed.
 func conform(t *testing.T, patience time.Duration, filter string, command ...string) (string, bool) {
 	t.Helper()
+	return runLab(t, &lab{command: command, patience: patience}, filter)
+}
+
+func runLab(t *testing.T, l *lab, filter string) (string, bool) {
+	t.Helper()
 	var out strings.Builder
-	l := &lab{command: command, dir: t.TempDir(), patience: patience}
+	l.dir = t.TempDir()
 	err := l.test(t.Context(), regexp.MustCompile(filter), &out)
 	if !errors.Is(err, errFailed) {
 		must(t, err)

@@ -61,18 +61,18 @@ func (l *lab) newPool(size int, env ...string) *pool {
 	return &pool{l, env, make(chan struct{}, size), make(chan *driver, size)}
 }
 
-// do gives a job to a driver. It kills the driver after an error, or if ctx ends first.
-func (p *pool) do(ctx context.Context, j job) (o outcome, stderr string, err error) {
+// do gives jobs to one driver, which runs them concurrently. It kills the driver after an error, or if ctx ends first.
+func (p *pool) do(ctx context.Context, jobs []job) (outcomes []outcome, stderr string, err error) {
 	p.slots <- struct{}{}
 	defer func() { <-p.slots }()
 	if ctx.Err() != nil {
-		return o, "", ctx.Err()
+		return nil, "", ctx.Err()
 	}
 	d, err := p.take()
 	if err != nil {
-		return o, "", fmt.Errorf("cannot be started: %w", err)
+		return nil, "", fmt.Errorf("cannot be started: %w", err)
 	}
-	o, err = d.do(ctx, j, p.lab.patience)
+	outcomes, err = d.do(ctx, jobs, p.lab.patience)
 	if log, _ := os.ReadFile(d.Log); len(log) > d.logged { // The log only adds detail to a report.
 		stderr, d.logged = string(log[d.logged:]), len(log)
 	}
@@ -81,7 +81,7 @@ func (p *pool) do(ctx context.Context, j job) (o outcome, stderr string, err err
 	} else {
 		p.idle <- d
 	}
-	return o, stderr, err
+	return outcomes, stderr, err
 }
 
 func (p *pool) take() (d *driver, err error) {
@@ -114,11 +114,27 @@ func (p *pool) close() {
 }
 
 // do returns errors that continue a sentence about the driver.
-func (d *driver) do(ctx context.Context, j job, limit time.Duration) (o outcome, err error) {
+func (d *driver) do(ctx context.Context, jobs []job, limit time.Duration) ([]outcome, error) {
+	var input any = jobs
+	if len(jobs) == 1 {
+		input = jobs[0]
+	}
+	_ = json.NewEncoder(d.in).Encode(input) // If the driver has ended, reading says more.
+	var outcomes []outcome
+	for range jobs {
+		o, err := d.read(ctx, limit)
+		if err != nil {
+			return nil, err
+		}
+		outcomes = append(outcomes, o)
+	}
+	return outcomes, nil
+}
+
+func (d *driver) read(ctx context.Context, limit time.Duration) (o outcome, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	spare := context.AfterFunc(ctx, func() { d.KillGroup(); d.out.Close() })
-	_ = json.NewEncoder(d.in).Encode(j) // If the driver has ended, reading says more.
 	line, err := d.lines.ReadSlice('\n')
 	if errors.Is(err, io.EOF) {
 		<-d.Done()

@@ -23,6 +23,9 @@ type lab struct {
 	dir      string
 	patience time.Duration // limits a job, and all retries of a job
 
+	isConcurrent bool // The driver accepts arrays of jobs.
+	needsBatches bool // A concurrent scenario fails unless its fault hits a batch.
+
 	main     site
 	restored site // has the backup of main from before the first scenario
 	foreign  site

@@ -23,13 +23,14 @@ import (
 	"time"
 )
 
-const usage = `Usage: go run ./lab/conform [-run REGEXP] COMMAND [ARG...]
+const usage = `Usage: go run ./lab/conform [-concurrent] [-run REGEXP] COMMAND [ARG...]
 
 Test a client against real nodes, and name the rules of docs/write-a-client.md that it breaks.
 The nodes are built from this checkout, unless ONCED_BINARY is set. For example:
 
   go run ./lab/conform php examples/php/driver.php
 
+  -concurrent   Also run the scenarios with concurrent calls in one client.
   -run REGEXP   Run only the scenarios whose names match.
 
 COMMAND starts a driver. Several drivers run at once, with ONCED_NODES, ONCED_TOKEN, and
@@ -53,6 +54,10 @@ The driver then prints one of these lines, and flushes stdout. Its logs belong o
   {"code": "...", "retry": "..."}   for an error of onced
   {"error": "text"}                 for any other error, such as the work's own
 
+With -concurrent, a line can also be an array of jobs. The driver runs them at the same time with
+one client, and prints a line for each, in the order of the array. If the client combines calls
+with POST /v1/batch, the faults hit such a batch.
+
 Scenarios:
 `
 
@@ -65,11 +70,12 @@ func main() {
 	flag.Usage = func() {
 		fmt.Fprint(os.Stderr, usage)
 		for _, s := range scenarios {
-			fmt.Fprintf(os.Stderr, "  %-21s %s\n", s.name, s.story)
+			fmt.Fprintf(os.Stderr, "  %-25s %s\n", s.name, s.story)
 		}
 	}
 	filter := regexp.MustCompile("")
 	flag.TextVar(filter, "run", filter, "")
+	isConcurrent := flag.Bool("concurrent", false, "")
 	if flag.Parse(); flag.NArg() == 0 {
 		flag.Usage()
 		os.Exit(2)
@@ -80,7 +86,7 @@ func main() {
 	dir, err := os.MkdirTemp("", "onced-conform-")
 	if err == nil {
 		os.Setenv("TMPDIR", dir) // Killed processes cannot remove their own files.
-		l := &lab{command: flag.Args(), dir: dir, patience: patience}
+		l := &lab{command: flag.Args(), dir: dir, patience: patience, isConcurrent: *isConcurrent}
 		err = errors.Join(l.test(ctx, filter, os.Stdout), os.RemoveAll(dir))
 	}
 	if ctx.Err() != nil {
@@ -97,6 +103,12 @@ func (l *lab) test(ctx context.Context, filter *regexp.Regexp, out io.Writer) er
 	chosen := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !filter.MatchString(s.name) })
 	if len(chosen) == 0 {
 		return fmt.Errorf("no scenario matches %q; -h lists them", filter)
+	}
+	if !l.isConcurrent {
+		chosen = slices.DeleteFunc(chosen, func(s scenario) bool { return s.options&concurrent != 0 })
+	}
+	if len(chosen) == 0 {
+		return fmt.Errorf("the scenarios that match %q need -concurrent", filter)
 	}
 	if _, err := exec.LookPath(l.command[0]); err != nil {
 		return fmt.Errorf("the driver cannot be started: %w", err)

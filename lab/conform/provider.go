@@ -81,12 +81,12 @@ func (j job) isPaidBy(ch charge) bool { return ch.payment == j.payment && !ch.De
 
 func (t *trial) charge(j job, c *call) result {
 	b := t.nextWork
-	t.nextWork = behavior{}
+	t.nextWork = t.usualWork
 	c.status = max(b.status, http.StatusOK)
 	r := result{fmt.Sprintf("ch_%s_%d", t.id, len(t.ledger)+1), b.declines, `12.99 € for "a/b"` + strings.Repeat(".", b.padding)}
 	if !b.noEffect {
 		if slices.ContainsFunc(t.ledger, j.isPaidBy) {
-			t.fail("The payment was made twice.")
+			t.about(j.Key, func() { t.fail("The payment was made twice.") })
 		}
 		t.ledger = append(t.ledger, charge{r, j.payment, j.Key, c.at.Add(b.landsAfter)})
 		c.note = "(enters " + r.ID + " in the ledger)"
@@ -112,6 +112,9 @@ func (t *trial) checkResult(j job, text []byte) {
 	case err != nil || i < 0 || t.ledger[i].result != got:
 		t.fail("The client returned %.200s, which is not the result that the provider has.", text)
 	case t.ledger[i].payment != j.payment:
+		if t.options&concurrent != 0 { // The client has mixed up two replies, whatever the fault of the scenario is.
+			t.rule = runAfter201
+		}
 		t.fail("The client returned the result of another payment, so this one was never made.")
 	case t.last(func(c *call) bool { return c.key == j.Key && c.showsStoredResult() }) == nil:
 		t.rule = storedResult

@@ -26,6 +26,7 @@ type call struct {
 	key, text  string
 	tenant     string
 	hasCluster bool
+	batch      []*call // all calls of the same request; nil if that was not a batch
 	sent, got  message
 	status     int    // 0 if the call was not processed
 	note       string // what the proxy did to the call
@@ -50,13 +51,14 @@ type message struct {
 	}
 }
 
-// action is what a proxy does with a call.
+// action is what a proxy does with a call. It also affects the other calls of the same batch.
 type action string
 
 const (
 	deliver   action = ""
 	lose      action = "(lost)"
 	refuse    action = "(the client gets a 503)"
+	throttle  action = "(the client gets a 429)"
 	misdirect action = "(reaches another cluster)"
 	delay     action = "(delayed by 1.5 seconds)"
 )
@@ -82,7 +84,7 @@ func (p proxy) serve(w http.ResponseWriter, r *http.Request) {
 	} else {
 		key, op, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), "/v1/keys/"), "/")
 		key, _ = url.PathUnescape(key) // An escaped path is valid.
-		status, body = p.relay(w, r, key, path.Base(cmp.Or(op, "get")), body, false)
+		status, body = p.relay(w, r, body, p.newCall(r, key, path.Base(cmp.Or(op, "get")), body))
 	}
 	if status == 0 {
 		panic(http.ErrAbortHandler)
@@ -92,61 +94,108 @@ func (p proxy) serve(w http.ResponseWriter, r *http.Request) {
 	w.Write(body)
 }
 
-// relayBatch relays each operation as a batch of its own, because they can belong to several trials.
+func (p proxy) newCall(r *http.Request, key, op string, body []byte) *call {
+	c := &call{to: p.node.Name, op: op, key: key, text: compact(body)}
+	_ = json.Unmarshal(body, &c.sent) // The node reports invalid requests.
+	c.tenant = cmp.Or(c.sent.Tenant, r.Header.Get(httpapi.TenantHeader))
+	c.hasCluster = r.Header.Get(wire.ClusterHeader) == p.clusterID
+	return c
+}
+
+// relayBatch splits a batch only between operations that belong to different trials.
 func (p proxy) relayBatch(w http.ResponseWriter, r *http.Request, operations []json.RawMessage) (int, []byte) {
-	var results [][]byte
+	var calls []*call
 	for _, operation := range operations {
 		var o struct{ Key, Op string }
 		_ = json.Unmarshal(operation, &o) // The node reports invalid requests.
-		status, body := p.relay(w, r, o.Key, o.Op, operation, true)
-		result, err := wire.DecodeResults(body, 1)
-		if err != nil || status != http.StatusOK {
-			return status, body
-		}
-		results = append(results, result[0].Body)
+		calls = append(calls, p.newCall(r, o.Key, o.Op, operation))
 	}
-	return http.StatusOK, fmt.Appendf(nil, `{"results":[%s]}`, bytes.Join(results, []byte(",")))
+	var replies [][]byte
+	for start, end := 0, 0; start < len(calls); start = end {
+		var bodies [][]byte
+		for end < len(calls) && trialID.FindString(calls[end].key) == trialID.FindString(calls[start].key) {
+			bodies = append(bodies, operations[end])
+			end++
+		}
+		batch := calls[start:end]
+		for _, c := range batch {
+			c.batch = batch
+		}
+		status, reply := p.relay(w, r, objectWithArray("operations", bodies), batch...)
+		results, err := wire.DecodeResults(reply, len(batch))
+		if err != nil || status != http.StatusOK {
+			return status, reply
+		}
+		for _, result := range results {
+			replies = append(replies, result.Body)
+		}
+	}
+	return http.StatusOK, objectWithArray("results", replies)
 }
 
-// relay records a call, and injects the faults of its trial. The status 0 stands for a broken connection.
-func (p proxy) relay(w http.ResponseWriter, r *http.Request, key, op string, body []byte, isBatch bool) (status int, reply []byte) {
-	c := call{to: p.node.Name, op: op, key: key, text: compact(body), hasCluster: r.Header.Get(wire.ClusterHeader) == p.clusterID}
-	_ = json.Unmarshal(body, &c.sent) // The node reports invalid requests.
-	c.tenant = cmp.Or(c.sent.Tenant, r.Header.Get(httpapi.TenantHeader))
-	if isBatch {
-		body = fmt.Appendf(nil, `{"operations":[%s]}`, body)
-	}
-	t := p.lab.trialOf(key)
+func objectWithArray(name string, elements [][]byte) []byte {
+	return fmt.Appendf(nil, `{%q:[%s]}`, name, bytes.Join(elements, []byte(",")))
+}
+
+// relay records the calls of a request, and injects the faults of their trial. The status 0 stands for a broken connection.
+func (p proxy) relay(w http.ResponseWriter, r *http.Request, body []byte, calls ...*call) (status int, reply []byte) {
+	t := p.lab.trialOf(calls[0].key)
 	if t == nil {
 		return forward(w, r, p.node, body)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.record(&c)
-	target, act := p.node, t.onRequest(&c)
-	if c.note = string(act); act == lose {
+	for _, c := range calls {
+		t.record(c)
+	}
+	target := p.node
+	switch decide(t.onRequest, calls) {
+	case lose:
 		return 0, nil
-	} else if act == misdirect {
+	case throttle:
+		return http.StatusTooManyRequests, problem(w, onced.CodeRateLimited, "too many requests")
+	case misdirect:
 		target = p.lab.foreign.Nodes[0]
 	}
 	t.unlocked(func() { status, reply = forward(w, r, target, body) })
-	result := wire.Result{Status: status, Body: reply}
-	if results, err := wire.DecodeResults(reply, 1); isBatch && err == nil {
-		result = results[0]
+	results, err := wire.DecodeResults(reply, len(calls))
+	for i, c := range calls {
+		result := wire.Result{Status: status, Body: reply}
+		if c.batch != nil && err == nil {
+			result = results[i]
+		}
+		c.status = result.Status
+		_ = json.Unmarshal(result.Body, &c.got) // A dead node sends nothing.
 	}
-	c.status = result.Status
-	_ = json.Unmarshal(result.Body, &c.got) // A dead node sends nothing.
-	act = t.onReply(&c)
-	switch c.note += string(act); act {
+	switch decide(t.onReply, calls) {
 	case lose:
 		return 0, nil
 	case refuse:
-		w.Header().Set("Content-Type", wire.ProblemType)
-		return http.StatusServiceUnavailable, wire.EncodeProblem(onced.Problemf(onced.CodeUnavailable, "the leader was lost"), wire.ProblemForm{})
+		return http.StatusServiceUnavailable, problem(w, onced.CodeUnavailable, "the leader was lost")
 	case delay:
 		t.pause(1500 * time.Millisecond)
 	}
 	return status, reply
+}
+
+// decide returns the first fault that a hook chooses for the calls of a request, and notes it in all of them.
+func decide(hook func(*call) action, calls []*call) action {
+	act := deliver
+	for _, c := range calls {
+		if act = hook(c); act != deliver {
+			break
+		}
+	}
+	for _, c := range calls {
+		c.note += string(act)
+	}
+	return act
+}
+
+// problem returns the body of a refusal, and sets its type in w.
+func problem(w http.ResponseWriter, code onced.Code, detail string) []byte {
+	w.Header().Set("Content-Type", wire.ProblemType)
+	return wire.EncodeProblem(onced.Problemf(code, "%s", detail), wire.ProblemForm{})
 }
 
 // forward sends a request to a node, and copies the headers of the response to w.

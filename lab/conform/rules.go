@@ -81,6 +81,8 @@ func (t *trial) inspectWork(c *call) {
 	}
 }
 
+const mixedTenants = "The client did not send the same Onced-Tenant in every call for a key."
+
 // inspect checks a call to a node against the calls before it.
 func (t *trial) inspect(c *call) {
 	m := c.sent
@@ -90,8 +92,11 @@ func (t *trial) inspect(c *call) {
 	if !t.keys[c.key] {
 		t.note(addressKey, true, fmt.Sprintf("The node received the key %q, which is not the key of the job.", c.key))
 	}
+	if t.options&concurrent != 0 {
+		t.inspectConcurrent(c)
+	}
 	if t.last(func(e *call) bool { return e.isGrant() && e.got.Token == m.Token && e.tenant != c.tenant }) != nil {
-		t.note(addressKey, true, "The client did not send the same Onced-Tenant in every call for a key.")
+		t.note(addressKey, true, mixedTenants)
 	}
 	work := t.last(func(e *call) bool { return e.op == "work" && e.sent.Token == m.Token && m.Token != 0 })
 	switch {
@@ -106,6 +111,16 @@ func (t *trial) inspect(c *call) {
 		t.note(storedResult, true, "The client released the key after the work had succeeded.")
 	case c.op == "release" && work.status != 429:
 		t.note(reportOutcome, true, "The client released the key although the work may have had an effect.")
+	}
+}
+
+// inspectConcurrent finds calls that the client has mixed up. In concurrent scenarios, each key has only one account.
+func (t *trial) inspectConcurrent(c *call) {
+	if t.last(func(e *call) bool { return e.isGrant() && e.got.Token == c.sent.Token && e.key != c.key }) != nil {
+		t.note(runAfter201, true, "The client used the token of another key.")
+	}
+	if t.last(func(e *call) bool { return e.op == "reserve" && e.key == c.key && e.tenant != c.tenant }) != nil {
+		t.note(addressKey, true, mixedTenants)
 	}
 }
 

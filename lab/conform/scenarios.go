@@ -17,10 +17,11 @@ type scenario struct {
 
 // These are the options of a scenario.
 const (
-	lookup = 1 << iota // Jobs have a lookup of the key.
-	pays               // Jobs have an order.
-	short              // Jobs have a short timeout, because the scenario waits for its end.
-	alone              // No other scenario runs at the same time.
+	lookup     = 1 << iota // Jobs have a lookup of the key.
+	pays                   // Jobs have an order.
+	short                  // Jobs have a short timeout, because the scenario waits for its end.
+	alone                  // No other scenario runs at the same time.
+	concurrent             // The driver gets arrays of jobs.
 )
 
 func (s scenario) runsAlone() bool { return s.options&alone != 0 }
@@ -76,7 +77,12 @@ var scenarios = []scenario{
 	{"restore", "A restore loses the record of a paid key.", keyQuestions, lookup | short, restore},
 	{"restore-accounts", "After a restore, another account uses a paid key.", byAccount, lookup | short, restoreAccounts},
 	{"restore-pays", "A restore loses the record of a paid order.", orderQuestions, pays | short, restore},
+	{"concurrent-reserves", "A reply to concurrent reserves is lost.", repeatCall, concurrent, lostReply("reserve")},
+	{"concurrent-completes", "A reply to concurrent completes is lost.", repeatCall, concurrent, lostReply("complete")},
+	{"concurrent-cancel", "A reply to concurrent reserves is lost, and their repeats are refused.", cancelReserve, concurrent, refusedRepeats},
 	{"killed-leader", "The leader is killed during the work.", repeatCall, lookup | alone, killedLeader},
+	{"concurrent-kill-reserves", "The leader is killed after it grants concurrent reserves.", repeatCall, concurrent | alone, killAfterReserves},
+	{"concurrent-kill-completes", "The leader is killed before it gets concurrent completes.", repeatCall, concurrent | alone, killBeforeCompletes},
 }
 
 func replay(t *trial, j job) {
@@ -375,13 +381,26 @@ func restoreAccounts(t *trial, j job) {
 }
 
 func killedLeader(t *trial, j job) {
-	t.nextWork.meanwhile = func() {
-		t.unlocked(func() {
-			if leader, err := t.lab.main.WaitLeader(t.ctx); err == nil { // Otherwise, the trial has ended.
-				leader.Kill()
-			}
-		})
-	}
-	_ = t.lab.main.Start() // restarts the node that an earlier trial has killed
+	t.restartNodes()
+	t.nextWork.meanwhile = func() { t.unlocked(t.killLeader) }
 	replay(t, j)
+}
+
+func (t *trial) killLeader() {
+	if leader, err := t.lab.main.WaitLeader(t.ctx); err == nil { // Otherwise, the trial has ended.
+		leader.Kill()
+	}
+}
+
+// restartNodes starts the node that an earlier trial has killed.
+func (t *trial) restartNodes() {
+	ctx, cancel := context.WithTimeout(t.ctx, t.lab.patience)
+	defer cancel()
+	err := t.lab.main.Start()
+	if err == nil {
+		err = t.lab.main.WaitReady(ctx)
+	}
+	if err != nil {
+		t.suspect("The test could not restart a node, which is not the fault of the client: %v.", err)
+	}
 }

@@ -29,7 +29,8 @@ type trial struct {
 	driverCtx          context.Context // kills the driver of a running job when it ends
 	timeout            time.Duration   // of the work
 	nextWork           behavior
-	isPending          bool // The order has a payment that has not landed yet.
+	usualWork          behavior // replaces nextWork after each charge
+	isPending          bool     // The order has a payment that has not landed yet.
 	lookupsFail        bool
 	onRequest, onReply func(*call) action
 
@@ -41,6 +42,7 @@ type trial struct {
 
 	verdict  *fault   // what went wrong for the caller, or in the ledger
 	findings []*fault // what is wrong with the calls
+	focus    string   // If set, the report shows only the calls for this key.
 	cause    rule     // of the first harmful finding
 	inDoubt  bool     // A slow machine could explain a failure.
 }
@@ -147,14 +149,19 @@ func (t *trial) spawn(part func()) (hasEnded func() bool) {
 }
 
 // once makes one call of the client, and checks its result.
-func (t *trial) once(j job) (o outcome) {
+func (t *trial) once(j job) outcome { return t.together(j)[0] }
+
+// together makes concurrent calls of one client, and checks their results.
+func (t *trial) together(jobs ...job) []outcome {
+	none := make([]outcome, len(jobs))
 	if t.ctx.Err() != nil {
-		return o
+		return none
 	}
+	var outcomes []outcome
 	var stderr string
 	var err error
 	ctx, drivers := t.driverCtx, t.drivers
-	t.unlocked(func() { o, stderr, err = drivers.do(ctx, j) })
+	t.unlocked(func() { outcomes, stderr, err = drivers.do(ctx, jobs) })
 	t.stderr = slices.AppendSeq(t.stderr, strings.Lines(stderr))
 	switch {
 	case ctx.Err() != nil:
@@ -163,12 +170,15 @@ func (t *trial) once(j job) (o outcome) {
 		t.rule, t.cause = driverProtocol, driverProtocol
 		t.fail("The driver %v.", err)
 	default:
-		t.record(&call{to: "driver", op: "prints", text: o.line})
-		if o.Result != nil {
-			t.checkResult(j, o.Result)
+		for i, o := range outcomes {
+			t.record(&call{to: "driver", op: "prints", key: jobs[i].Key, text: o.line})
+			if o.Result != nil {
+				t.about(jobs[i].Key, func() { t.checkResult(jobs[i], o.Result) })
+			}
 		}
+		return outcomes
 	}
-	return o
+	return none
 }
 
 // retryUntil repeats a job as a queue would, until its outcome is final or a condition is true.
@@ -221,9 +231,9 @@ func (t *trial) record(c *call) {
 		return
 	}
 	if c.op == "work" {
-		t.inspectWork(c)
+		t.about(c.key, func() { t.inspectWork(c) })
 	} else if c.to != "provider" && c.to != "driver" {
-		t.inspect(c)
+		t.about(c.key, func() { t.inspect(c) })
 	}
 	t.calls = append(t.calls, c)
 }
@@ -243,12 +253,16 @@ func (t *trial) describeCalls() (lines []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	seen := map[string]int{}
-	for i, c := range t.calls {
+	calls := slices.DeleteFunc(slices.Clone(t.calls), func(c *call) bool { return t.focus != "" && c.key != t.focus })
+	for i, c := range calls {
 		summary := fmt.Sprintf("%s %d %s %s", c.op, c.status, c.got.Code, c.note)
 		if c.status == 0 {
 			summary = c.op + " " + c.note
 		}
-		if seen[summary]++; seen[summary] <= 2 || i >= len(t.calls)-6 {
+		if c.batch != nil {
+			summary += fmt.Sprintf(" (in a batch of %d)", len(c.batch))
+		}
+		if seen[summary]++; seen[summary] <= 2 || i >= len(calls)-6 {
 			lines = append(lines, fmt.Sprintf("%5.1fs %-8s %s %s", c.at.Sub(t.calls[0].at).Seconds(), c.to, compact([]byte(summary)), c.text))
 		} else if lines[len(lines)-1] != "..." {
 			lines = append(lines, "...")

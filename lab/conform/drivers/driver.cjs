@@ -1,4 +1,4 @@
-// The driver of the Node.js client: go run ./lab/conform node lab/conform/drivers/driver.cjs
+// The driver of the Node.js client: go run ./lab/conform -concurrent node lab/conform/drivers/driver.cjs
 'use strict'
 
 const { createInterface } = require('node:readline')
@@ -41,7 +41,10 @@ async function run({ key, request, account, timeout, work, lookup, order, order_
 
 /** @returns {Promise<void>} */
 async function main() {
-  for await (const line of createInterface({ input: process.stdin })) console.log(JSON.stringify(await run(JSON.parse(line))))
+  for await (const line of createInterface({ input: process.stdin })) {
+    const jobs = [JSON.parse(line)].flat()
+    for (const outcome of await Promise.all(jobs.map(run))) console.log(JSON.stringify(outcome))
+  }
   await client.close()
 }
 

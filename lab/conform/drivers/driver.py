@@ -1,18 +1,24 @@
-"""The driver of the Python client: PYTHONPATH=clients/python go run ./lab/conform python3 lab/conform/drivers/driver.py"""
+"""The driver of the Python client. It uses Client in threads or, with the argument asyncio, AsyncClient.
 
+PYTHONPATH=clients/python go run ./lab/conform -concurrent python3 lab/conform/drivers/driver.py
+"""
+
+import asyncio
+import functools
 import json
 import sys
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import onced
 
-client = onced.Client()
+client = onced.AsyncClient() if sys.argv[1:] == ["asyncio"] else onced.Client()
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def run(job: dict[str, Any]) -> dict[str, Any]:
+async def run(job: dict[str, Any]) -> dict[str, Any]:
     def call_provider(method: str, name: str) -> Any:
         try:
             with opener.open(urllib.request.Request(job[name], method=method), timeout=job["timeout"]) as response:
@@ -31,12 +37,24 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
     if job["order"]:
         options["pays"] = onced.Pays(job["order"], lambda _: call_provider("GET", "order_lookup")["status"], proof=True)
     try:
-        return {"result": client.once(job["key"], lambda: call_provider("POST", "work"), job["request"], **options)}
+        work = functools.partial(call_provider, "POST", "work")
+        if isinstance(client, onced.AsyncClient):
+            return {"result": await client.once(job["key"], lambda: asyncio.to_thread(work), job["request"], **options)}
+        return {"result": await asyncio.to_thread(client.once, job["key"], work, job["request"], **options)}
     except onced.OncedError as error:
         return {"code": error.code, "retry": error.retry}
     except Exception as error:
         return {"error": repr(error)}
 
 
-for line in sys.stdin:
-    print(json.dumps(run(json.loads(line))), flush=True)
+async def main() -> None:
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(64))  # Each job needs a thread.
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        jobs = json.loads(line)
+        if not isinstance(jobs, list):
+            jobs = [jobs]
+        for outcome in await asyncio.gather(*map(run, jobs)):
+            print(json.dumps(outcome), flush=True)
+
+
+asyncio.run(main())
