@@ -21,7 +21,7 @@ const (
 type burst struct {
 	*trial
 	op      string  // the kind of call that the fault is for
-	minimum int     // the number of such calls that the request must have; 0 before the first round
+	minimum int     // the number of such calls that the request must have; 0 turns the fault off
 	victims []*call // the calls that the fault has hit
 }
 
@@ -99,16 +99,17 @@ func (b *burst) run(first job, verify func(victim *call)) {
 		paid := []job{first, b.newJob("-paid")}
 		b.settleAll(paid, b.together(paid...))
 		b.overlapCalls()
-		b.minimum = 2
+		minimum := 2
 		for began := time.Now(); b.ctx.Err() == nil; b.pause(500 * time.Millisecond) {
 			jobs := b.newRound(paid)
+			b.minimum = minimum
 			outcomes := b.together(jobs...)
+			b.minimum = 0
 			for _, victim := range b.victims {
 				b.about(victim.key, func() { verify(victim) })
 			}
 			b.settleAll(jobs, outcomes)
 			if b.victims != nil {
-				b.settleAll(jobs, b.together(jobs...)) // All of them must be replays now.
 				return
 			}
 			hasBatches := b.last(func(c *call) bool { return c.op == b.op && len(c.batch) > 1 }) != nil
@@ -118,7 +119,7 @@ func (b *burst) run(first job, verify func(victim *call)) {
 				b.fail("The fault has hit no batch of %ss.", b.op)
 			case b.lab.needsBatches:
 			case isLate || !hasBatches:
-				b.minimum = 1
+				minimum = 1
 			}
 		}
 	})
@@ -155,16 +156,16 @@ func (b *burst) newRound(paid []job) (jobs []job) {
 	return jobs
 }
 
-// settleAll retries the jobs that have failed, and requires that each caller gets its own result.
+// settleAll repeats jobs, which must be replays unless they have failed. It requires that each caller gets its own result.
 func (b *burst) settleAll(jobs []job, outcomes []outcome) {
 	if b.cause != 0 {
 		b.end() // Retries would only wait for the keys that the mistake has blocked.
 	}
 	for i, j := range jobs {
-		b.about(j.Key, func() {
-			b.wantRetry(outcomes[i])
-			b.resume(j, outcomes[i])
-		})
+		b.about(j.Key, func() { b.wantRetry(outcomes[i]) })
+	}
+	for i, o := range b.together(jobs...) {
+		b.about(jobs[i].Key, func() { b.resume(jobs[i], o) })
 	}
 }
 
