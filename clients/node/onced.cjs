@@ -41,7 +41,7 @@ const https = loadBuiltin('node:https')
 const { Module, createRequire } = loadBuiltin('node:module')
 const net = loadBuiltin('node:net')
 const { resolve: resolvePath } = loadBuiltin('node:path')
-const { setImmediate: nextTurn } = loadBuiltin('node:timers/promises')
+const { scheduler, setImmediate: nextTurn } = loadBuiltin('node:timers/promises')
 const { promisify, types: is } = loadBuiltin('node:util')
 const { Worker } = loadBuiltin('node:worker_threads')
 const zlib = loadBuiltin('node:zlib')
@@ -296,6 +296,16 @@ function flawOf(value) {
   if (/\[object [\w ]+\]/.test(text) || typeof value === 'object' && ['', 'Invalid Date'].includes(text)) {
     return `an object whose text is ${JSON.stringify(text.slice(0, 100))}`
   }
+}
+
+/** Returns a key as a string, or throws an error if it is invalid. */
+function checkKey(key) {
+  const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
+  if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
+  if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
+    throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
+  }
+  return String(key)
 }
 
 /** Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added. */
@@ -902,6 +912,125 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   }
 }
 
+// ---- batches.cjs ----------------------------------------------------------------------------------------------------
+//
+// Combines concurrent calls into batches, because a request costs far more than the call in it.
+//
+// A batch is only a shortcut for the first try of a call. Whatever it does not decide goes on alone, so nothing is ever
+// sent again from here.
+
+/** @typedef {{ json?: any, uncertain?: boolean }} Share a call's result in a batch, or whether it may have been sent */
+/** @typedef {{ key: string, text: string, resolve(share: Share): void }} Member */
+/** @typedef {{ cluster: string, members: Member[], size: number }} Batch */
+/** @typedef {{ open?: Batch, sent?: Promise<unknown> }} Lane has the batch that gathers calls, and the last one in flight */
+
+const gatherTime = 5 // for which a batch waits for the one before it
+const batchTimeout = 500 // A replay must not wait long for neighbors that need a majority.
+const batchPause = 5000 // for which all calls are sent alone after a batch has failed
+const minBatchedTimeout = 2000 // A call needs time to go on alone.
+const maxMembers = 100
+const maxBatchSize = 64 << 10
+
+/** A batch belongs to none of its callers, so a tracer must not find it in the context of the first one. */
+const batchContext = new AsyncResource('onced.batch')
+
+class Batches {
+  inFlight = 0 // the client's calls that a batch or a node has not answered yet
+  /** @type {Lane} */
+  #reserves = {}
+  /** @type {Lane} Reserves must not delay the calls of holders (spec §3.8). */
+  #holders = {}
+  #pausedUntil = 0
+
+  /**
+   * @param {() => string | undefined} cluster returns the ID of the cluster if the current node is known to enforce it
+   * @param {(body: string, timeout: number) => Promise<any>} send sends a batch to that node once
+   */
+  constructor(cluster, send) {
+    this.cluster = cluster
+    this.send = send
+  }
+
+  /**
+   * Adds a call to a batch. Returns undefined if it must be sent alone.
+   * @param {string} op
+   * @param {string} key
+   * @param {(wait: number) => any} body
+   * @param {{ scope?: string, account?: unknown }} [place]
+   * @returns {Promise<Share> | undefined}
+   */
+  join(op, key, body, { scope, account } = {}) {
+    const cluster = this.inFlight > 0 && performance.now() >= this.#pausedUntil && this.cluster()
+    if (!cluster) return
+    const fields = body(0)
+    // A node pauses before it repeats a reserve with an answer. And only the account may choose the tenant.
+    if (fields.pays?.answer || 'tenant' in fields) return
+    const json = JSON.stringify(fields)
+    if (json === '{}') return // It lacks its token.
+    if (Buffer.byteLength(json) > (fields.response ? 16 << 10 : 1 << 10)) return // A node applies max_request_bytes only to single calls.
+    const name = accountOf(account)
+    const head = JSON.stringify({ op, key, scope: String(scope || ''), tenant: name ? tenantOf(name) : undefined })
+    const text = `${head.slice(0, -1)},${json.slice(1)}`
+
+    const lane = op === 'reserve' ? this.#reserves : this.#holders
+    const batch = lane.open ??= { cluster, members: [], size: 0 }
+    const { members } = batch
+    if (members.length === 0) batchContext.runInAsyncScope(() => this.#gather(lane, batch))
+    if (members.some(member => member.key === key)) return
+    this.inFlight++
+    return new Promise(resolve => {
+      members.push({ key, text, resolve })
+      batch.size += text.length
+      if (members.length === maxMembers || batch.size > maxBatchSize) lane.open = undefined
+    })
+  }
+
+  /**
+   * Sends a batch at the end of a turn of the event loop. It never waits for a single call, which can be waiting for a key.
+   * @type {(lane: Lane, batch: Batch) => Promise<void>}
+   */
+  async #gather(lane, batch) {
+    if (lane.sent) await within(gatherTime, lane.sent)
+    await scheduler.yield() // Fake timers replace setImmediate, but not this function.
+    if (lane.open === batch) lane.open = undefined
+    const sent = lane.sent = this.#exchange(batch)
+    const shares = await sent
+    if (lane.sent === sent) lane.sent = undefined
+    this.inFlight -= batch.members.length
+    batch.members.forEach((member, i) => member.resolve(shares[i] ?? {}))
+  }
+
+  /** @type {(batch: Batch) => Promise<Share[]>} returns no shares if it sends nothing */
+  async #exchange({ cluster, members }) {
+    if (members.length === 1 || cluster !== this.cluster()) return []
+    const body = `{"operations":[${members.map(member => member.text)}]}`
+    const { status, json, unsent } = await this.send(body, batchTimeout).catch(() => ({})) // The single calls report it.
+    const results = json?.results
+    const isComplete = status === 200 && Array.isArray(results) && results.length === members.length
+    const isValid = isComplete && members.every(({ key }, i) => results[i] && (results[i].key ?? key) === key) // A replay has no key.
+    // An older node would refuse the tenants of the next batches, too.
+    if (!isValid || results.some(({ detail }) => /"tenant" is unknown/.test(detail))) this.#pausedUntil = performance.now() + batchPause
+    return isValid ? results.map(json => ({ json })) : members.map(() => ({ uncertain: !unsent }))
+  }
+}
+
+/**
+ * Returns the result of a call, or throws its final refusal. Without a result, the call goes on alone.
+ * @param {Share} share
+ * @param {(result: any) => unknown} isValid
+ * @param {number} wait what the call would have had outside a batch
+ * @returns {{ result?: object, uncertain?: boolean }}
+ */
+function readShare(share, isValid, wait) {
+  if (!share.json) return share
+  const { status, ...result } = share.json
+  if (status < 300 && isValid(result)) return { result }
+  const error = errorOf({ status, json: result })
+  const mayWait = wait > 0 && status === 409 && result.retry === 'same_key'
+  if (!error || mayWait || result.code === 'invalid_request') return { uncertain: !error }
+  throw Object.assign(error, { uncertain: false })
+}
+
 // ---- binding.cjs ----------------------------------------------------------------------------------------------------
 //
 // Choosing the cluster.
@@ -984,6 +1113,11 @@ class Binding {
     address.trustedUntil = !identity && status < 500 && named !== unknownCluster ? performance.now() + trustTime : 0
     // With another status, a proxy has dropped the header of the request.
     return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
+  }
+
+  /** Returns the ID of the cluster if an address is known to refuse the calls for other clusters. */
+  enforcedAt(index) {
+    return this.#addresses[index].enforces ? this.#cluster : undefined
   }
 
   /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
@@ -4125,6 +4259,7 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
+  #batches = new Batches(() => this.#binding.enforcedAt(this.#current), (body, limit) => this.#sendBatch(body, limit))
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
   #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
 
@@ -4157,7 +4292,7 @@ class Client {
       return question ? (question.order ? more.pays : more.lookup) && question.token > 0 : replayed ? response : token > 0
     }
     try {
-      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait, mayJoin: true })
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
@@ -4188,7 +4323,7 @@ class Client {
 
   async #end(key, token, name, body, options) {
     const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held })
+    const result = await this.#call(key, name, body, options, undefined, { held, mayJoin: true })
     this.#binding.drop(held)
     return result
   }
@@ -4244,13 +4379,8 @@ class Client {
 
   /** Returns the same request for each node. */
   requests(key, call, body, { scope, account } = {}) {
-    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
-    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
-    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
-      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
-    }
     // Proxies would resolve the keys "." and "..".
-    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
+    const name = encodeURIComponent(checkKey(key)).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
     const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
     return this.#requestsTo(path, body, account)
   }
@@ -4310,17 +4440,25 @@ class Client {
   /**
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
    * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
-   * keep the process alive.
+   * keep the process alive. With mayJoin, its first try can be part of a batch.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background } = more
+    const { wait = 0, timeout = this.timeout, held, background, mayJoin } = more
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
-    const first = this.#current
-    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
+    const isOrphan = () => held && !this.#binding.hold(held)
+    const joined = mayJoin && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    if (joined) {
+      const share = readShare(await joined, isValid, wait)
+      if (share.result) return share.result
+      uncertain = Boolean(share.uncertain)
+      reason = 'its batch took too long'
+    }
+    const first = this.#current
+    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
     const awaitChoice = async survey => {
       const detail = await within(deadline - performance.now(), survey, Boolean(background))
@@ -4343,11 +4481,17 @@ class Client {
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
       const request = requests(waitLeft)[node.index]
       if (background) request.signal = background
-      if (held && !this.#binding.hold(held)) {
+      if (isOrphan()) {
         const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
         throw Object.assign(error, { uncertain, fromNode: true })
       }
-      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      let result
+      try {
+        this.#batches.inFlight++
+        result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      } finally {
+        this.#batches.inFlight--
+      }
       if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
@@ -4378,6 +4522,14 @@ class Client {
     if (foreign && foreign !== reason) reason += `; ${foreign}`
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  async #sendBatch(body, timeout) {
+    const index = this.#current
+    const request = Object.assign(this.#requestsTo('/v1/batch', {})[index], { body })
+    const result = await this.#binding.call(index, request, timeout)
+    if (result.role === 'follower') this.#findLeader(index)
+    return result
   }
 
   /**
@@ -7554,4 +7706,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.bcdc71e3975851cd')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.bec6fbe577b592d5')] ??= module.exports

@@ -49,6 +49,16 @@ function flawOf(value) {
   }
 }
 
+/** Returns a key as a string, or throws an error if it is invalid. */
+function checkKey(key) {
+  const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
+  if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
+  if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
+    throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
+  }
+  return String(key)
+}
+
 /** Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added. */
 function tenantOf(account) {
   if (/^[\w.:@-]{1,128}$/.test(account) && !/@[\w-]{22}$/.test(account)) return account
@@ -90,4 +100,4 @@ function parseObject(bytes) {
 
 const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
 
-module.exports = { accountOf, apiFields, bytesOf, completion, errorOf, flawOf, parseObject, tenantOf, titleCase }
+module.exports = { accountOf, apiFields, bytesOf, checkKey, completion, errorOf, flawOf, parseObject, tenantOf, titleCase }

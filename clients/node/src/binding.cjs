@@ -84,6 +84,11 @@ class Binding {
     return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
   }
 
+  /** Returns the ID of the cluster if an address is known to refuse the calls for other clusters. */
+  enforcedAt(index) {
+    return this.#addresses[index].enforces ? this.#cluster : undefined
+  }
+
   /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
   isForeign(index) {
     const { isForeign, enforces } = this.#addresses[index]

@@ -4,8 +4,9 @@
 const { randomUUID } = require('node:crypto')
 const http = require('node:http')
 const https = require('node:https')
-const { accountOf, apiFields, completion, errorOf, flawOf, parseObject, tenantOf } = require('./api.cjs')
+const { accountOf, apiFields, checkKey, completion, errorOf, parseObject, tenantOf } = require('./api.cjs')
 const { pollersOf } = require('./background.cjs')
+const { Batches, minBatchedTimeout, readShare } = require('./batches.cjs')
 const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
@@ -30,6 +31,7 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
+  #batches = new Batches(() => this.#binding.enforcedAt(this.#current), (body, limit) => this.#sendBatch(body, limit))
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
   #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
 
@@ -62,7 +64,7 @@ class Client {
       return question ? (question.order ? more.pays : more.lookup) && question.token > 0 : replayed ? response : token > 0
     }
     try {
-      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait, mayJoin: true })
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
@@ -93,7 +95,7 @@ class Client {
 
   async #end(key, token, name, body, options) {
     const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held })
+    const result = await this.#call(key, name, body, options, undefined, { held, mayJoin: true })
     this.#binding.drop(held)
     return result
   }
@@ -149,13 +151,8 @@ class Client {
 
   /** Returns the same request for each node. */
   requests(key, call, body, { scope, account } = {}) {
-    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
-    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
-    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
-      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
-    }
     // Proxies would resolve the keys "." and "..".
-    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
+    const name = encodeURIComponent(checkKey(key)).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
     const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
     return this.#requestsTo(path, body, account)
   }
@@ -215,17 +212,25 @@ class Client {
   /**
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
    * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
-   * keep the process alive.
+   * keep the process alive. With mayJoin, its first try can be part of a batch.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background } = more
+    const { wait = 0, timeout = this.timeout, held, background, mayJoin } = more
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
-    const first = this.#current
-    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
+    const isOrphan = () => held && !this.#binding.hold(held)
+    const joined = mayJoin && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    if (joined) {
+      const share = readShare(await joined, isValid, wait)
+      if (share.result) return share.result
+      uncertain = Boolean(share.uncertain)
+      reason = 'its batch took too long'
+    }
+    const first = this.#current
+    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
     const awaitChoice = async survey => {
       const detail = await within(deadline - performance.now(), survey, Boolean(background))
@@ -248,11 +253,17 @@ class Client {
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
       const request = requests(waitLeft)[node.index]
       if (background) request.signal = background
-      if (held && !this.#binding.hold(held)) {
+      if (isOrphan()) {
         const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
         throw Object.assign(error, { uncertain, fromNode: true })
       }
-      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      let result
+      try {
+        this.#batches.inFlight++
+        result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      } finally {
+        this.#batches.inFlight--
+      }
       if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
@@ -283,6 +294,14 @@ class Client {
     if (foreign && foreign !== reason) reason += `; ${foreign}`
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  async #sendBatch(body, timeout) {
+    const index = this.#current
+    const request = Object.assign(this.#requestsTo('/v1/batch', {})[index], { body })
+    const result = await this.#binding.call(index, request, timeout)
+    if (result.role === 'follower') this.#findLeader(index)
+    return result
   }
 
   /**
