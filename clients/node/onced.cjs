@@ -30,7 +30,7 @@ const loadBuiltin = process.getBuiltinModule ??
 
 const { AsyncLocalStorage, AsyncResource } = loadBuiltin('node:async_hooks')
 const cluster = loadBuiltin('node:cluster')
-const { createHash, createHmac, randomUUID } = loadBuiltin('node:crypto')
+const { createHash, createHmac, createSecretKey, randomUUID } = loadBuiltin('node:crypto')
 const diagnostics = loadBuiltin('node:diagnostics_channel')
 const { subscribe } = loadBuiltin('node:diagnostics_channel')
 const { errorMonitor, setMaxListeners } = loadBuiltin('node:events')
@@ -250,6 +250,38 @@ function parseNodes(nodes) {
   })
 }
 
+// ---- speed.cjs ------------------------------------------------------------------------------------------------------
+//
+// Saves work that every request would repeat. Nothing here changes a result.
+
+/**
+ * Returns a function that remembers the results of a pure one, which callers must not change. Texts can come from
+ * clients, so their number and their length are limited.
+ * @template T
+ * @param {(text: string) => T} compute
+ * @returns {(text: string) => T}
+ */
+function memoize(compute) {
+  const results = new Map()
+  return text => {
+    if (text.length > 100) return compute(text)
+    if (results.size > 500) results.clear()
+    if (!results.has(text)) results.set(text, compute(text))
+    return results.get(text)
+  }
+}
+
+/**
+ * Makes V8 keep an object's properties in a hash table, as it does when any but the last one is deleted. Express
+ * changes the prototypes of req and res, after which V8 would copy their whole layout for each new property.
+ * @param {any} object an EventEmitter
+ */
+function expectNewProperties(object) {
+  const count = object._eventsCount
+  delete object._eventsCount
+  object._eventsCount = count
+}
+
 // ---- api.cjs --------------------------------------------------------------------------------------------------------
 //
 // Converts between the values of JavaScript and the fields of the HTTP API.
@@ -316,24 +348,31 @@ function tenantOf(account) {
 }
 
 /** Returns options as fields of the API: onLapse becomes on_lapse, and numbers are milliseconds. */
-function apiFields(options) {
-  const fields = Object.entries(options).filter(([, value]) => value !== undefined).map(([name, value]) => {
-    const field = name.replace(/[A-Z]/g, letter => '_' + letter.toLowerCase())
-    return [field, name in durations ? `${milliseconds(name, value)}ms` : value]
-  })
-  return Object.fromEntries(fields)
+function apiFields(options, skipped = []) {
+  const fields = {}
+  for (const name of Object.keys(options)) {
+    const value = options[name]
+    if (value === undefined || skipped.includes(name)) continue
+    fields[snakeCase(name)] = name in durations ? `${milliseconds(name, value)}ms` : value
+  }
+  return fields
 }
+
+const snakeCase = memoize(name => name.replace(/[A-Z]/g, letter => '_' + letter.toLowerCase()))
 
 /** Returns the fields of a complete call. */
 function completion({ outcome, reason, stop, status, headers = {}, body = '', body_omitted }) {
   if (outcome) return { outcome, reason, stop }
-  const linesOf = ([name, value]) => [value].flat().map(one => [titleCase(name), String(one)])
-  const response = { status, headers: Object.entries(headers).flatMap(linesOf) }
+  const response = { status, headers: [] }
+  for (const [name, value] of Object.entries(headers)) {
+    for (const one of Array.isArray(value) ? value : [value]) response.headers.push([titleCase(name), String(one)])
+  }
   if (body_omitted) return { response: { ...response, body_omitted } }
   const bytes = Buffer.from(body)
   const text = bytes.toString()
-  const isText = Buffer.from(text).equals(bytes)
-  return { response: { ...response, ...isText ? { body: text } : { body_base64: bytes.toString('base64') } } }
+  if (Buffer.from(text).equals(bytes)) response.body = text
+  else response.body_base64 = bytes.toString('base64')
+  return { response }
 }
 
 /** @type {(response: { body?: string, body_base64?: string }) => Buffer} */
@@ -347,7 +386,7 @@ function parseObject(bytes) {
   } catch {}
 }
 
-const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
+const titleCase = memoize(name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase()))
 
 // ---- features.cjs ---------------------------------------------------------------------------------------------------
 //
@@ -465,10 +504,15 @@ const sleep = (ms, isBackground = false) => new Promise(resolve => {
 
 /** Returns the result of a promise, or undefined after ms. */
 function within(ms, promise, isBackground = false) {
-  let timer
-  const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
-  if (isBackground) timer.unref()
-  return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, ms)
+    if (isBackground) timer.unref()
+    const after = settle => value => {
+      clearTimeout(timer)
+      settle(value)
+    }
+    Promise.resolve(promise).then(after(resolve), after(reject))
+  })
 }
 
 // ---- callers.cjs ----------------------------------------------------------------------------------------------------
@@ -921,7 +965,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
 
 /** @typedef {{ json?: any, uncertain?: boolean }} Share a call's result in a batch, or whether it may have been sent */
 /** @typedef {{ key: string, text: string, resolve(share: Share): void }} Member */
-/** @typedef {{ cluster: string, members: Member[], size: number }} Batch */
+/** @typedef {{ cluster: string, members: Member[], size: number, began: number }} Batch */
 /** @typedef {{ open?: Batch, sent?: Promise<unknown> }} Lane has the batch that gathers calls, and the last one in flight */
 
 const gatherTime = 5 // for which a batch waits for the one before it
@@ -973,14 +1017,14 @@ class Batches {
     const text = `${head.slice(0, -1)},${json.slice(1)}`
 
     const lane = op === 'reserve' ? this.#reserves : this.#holders
-    const batch = lane.open ??= { cluster, members: [], size: 0 }
+    const batch = lane.open ??= { cluster, members: [], size: 0, began: performance.now() }
     const { members } = batch
     if (members.length === 0) batchContext.runInAsyncScope(() => this.#gather(lane, batch))
     if (members.some(member => member.key === key)) return
     this.inFlight++
     return new Promise(resolve => {
       members.push({ key, text, resolve })
-      batch.size += text.length
+      batch.size += Buffer.byteLength(text)
       if (members.length === maxMembers || batch.size > maxBatchSize) lane.open = undefined
     })
   }
@@ -1001,8 +1045,9 @@ class Batches {
   }
 
   /** @type {(batch: Batch) => Promise<Share[]>} returns no shares if it sends nothing */
-  async #exchange({ cluster, members }) {
-    if (members.length === 1 || cluster !== this.cluster()) return []
+  async #exchange({ cluster, members, began }) {
+    const isLate = performance.now() - began > batchTimeout // The event loop was blocked, so calls may have expired.
+    if (members.length === 1 || isLate || cluster !== this.cluster()) return []
     const body = `{"operations":[${members.map(member => member.text)}]}`
     const { status, json, unsent } = await this.send(body, batchTimeout).catch(() => ({})) // The single calls report it.
     const results = json?.results
@@ -1646,38 +1691,42 @@ function resultOf(response) {
 // The fingerprint is an HMAC of labeled fields. Every string is preceded by its length, so that different requests
 // never have the same input. All strings have one byte per character. The Go package fingerprint is the reference.
 
+const macKey = createSecretKey(createHmac('sha256', '').update('onced gateway fingerprint v1').digest())
+const mediaTypeOf = memoize(parseMediaType)
+
 /** Removes spaces and tabs from both ends. The time is linear, unlike with text.replace(/[ \t]+$/, ''). */
 const trim = text => /^[ \t]*(.*[^ \t])?/s.exec(text)[1] ?? ''
 
 const varint = n => n < 128 ? String.fromCharCode(n) : String.fromCharCode(n % 128 + 128) + varint(Math.floor(n / 128))
 const withLength = bytes => varint(bytes.length) + bytes
-const utf8 = text => Buffer.from(text).toString('latin1')
+const utf8 = text => /^[ -~]*$/.test(text) ? text : Buffer.from(text).toString('latin1')
 /** @type {(bytes: string) => string} */
 const fromUTF8 = bytes => Buffer.from(bytes, 'latin1').toString()
 const byName = ([a], [b]) => a < b ? -1 : a > b ? 1 : 0
 
 function fingerprint({ method, path, query, types, coding = '', body, sortsForm = false }) {
-  const mac = createHmac('sha256', createHmac('sha256', '').update('onced gateway fingerprint v1').digest())
+  let input = ''
   const field = (label, values) => {
-    mac.update(withLength(label) + varint(values.length) + values.map(withLength).join(''), 'latin1')
+    input += withLength(label) + varint(values.length)
+    for (const value of values) input += withLength(value)
   }
   field('method', [method])
   field('path', [path])
   field('query', sortQuery(query))
-  const media = types.length === 1 ? parseMediaType(types[0]) : undefined
+  const media = types.length === 1 ? mediaTypeOf(types[0]) : undefined
   const { type = '', params = {} } = coding ? {} : media ?? {}
   const json = /^(application|text)\/json$|\+json$/.test(type) && canonicalJSON(body)
   const parts = type.startsWith('multipart/') && params.boundary && splitParts(body.toString('latin1'), params.boundary)
   const form = sortsForm && !coding && formFields(types, body, parts)
-  if (parts || form) delete params.boundary
-  if (media) field('media', [media.type, ...Object.entries(media.params).sort(byName).flat()])
+  const isCompared = ([name]) => name !== 'boundary' || !(parts || form)
+  if (media) field('media', [media.type, ...Object.entries(media.params).filter(isCompared).sort(byName).flat()])
   else field('content-type', types)
   if (json) {
     field('json', [json])
   } else if (form || parts) {
     const list = form ? form.map(one => [orderGroup(one.name), one]).sort(byName).map(([, one]) => one) : parts
     field(form ? 'form' : 'multipart', [])
-    mac.update(varint(list.length), 'latin1')
+    input += varint(list.length)
     for (const { headers, content } of list) {
       field('part', headers.flat())
       field('content', [content])
@@ -1686,7 +1735,7 @@ function fingerprint({ method, path, query, types, coding = '', body, sortsForm 
     field('coding', [coding])
     field('bytes', [body.toString('latin1')])
   }
-  return 'f1:' + mac.digest('base64url')
+  return 'f1:' + createHmac('sha256', macKey).update(input, 'latin1').digest('base64url')
 }
 
 /** Returns the query parameters, sorted by name. Parameters of the same name keep their order. */
@@ -1910,7 +1959,7 @@ const isFirstVisit = object => !wrapped.has(object) && Boolean(wrapped.add(objec
 
 /** Returns the values of all lines of a header. Node.js joins them in req.headers. */
 function headerLines({ rawHeaders }, name) {
-  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].toLowerCase() === name)
+  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].length === name.length && rawHeaders[i - 1].toLowerCase() === name)
 }
 
 /**
@@ -2119,10 +2168,10 @@ function adapt(request, response, next) {
   if (response.raw) {
     const { raw: req, routeOptions, server: fastify } = request
     const parts = { req, res: response.raw, reply: response, route: routeOptions?.url, server: fastify?.server }
-    return { ...call, ...parts, framework: 'fastify' }
+    return Object.assign(call, parts, { framework: 'fastify' })
   }
   const parts = { req: request, res: response, prefix: request.baseUrl, route: request.route?.path }
-  return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
+  return Object.assign(call, parts, { framework: request.originalUrl ? 'express' : 'none' })
 }
 
 /** @type {(call: any) => string} It leaves out the prefix, which contains the values of its parameters. */
@@ -2511,10 +2560,10 @@ class Operation {
     let granted
     try {
       granted = await client.reserve(key, {
-        [byOperation]: true,
-        ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays: pays ?? undefined, ...this.fields,
-        ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
+        account: this.options.account, scope: this.options.scope, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays: pays ?? undefined,
+        observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
+        [byOperation]: true, ...this.fields, ...subject, // V8 adds the properties after these more slowly.
       })
     } catch (error) {
       const { code, record } = error
@@ -2865,7 +2914,11 @@ function endToEnd(headers) {
     'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
 }
 
-const omit = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)))
+function omit(object, names) {
+  const rest = {}
+  for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
+  return rest
+}
 
 /** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
 const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
@@ -2923,7 +2976,7 @@ function answer({ res, headers }, response) {
 function respond(res, { status, reason = http.STATUS_CODES[status], headers, body }, { writeHead, end } = res) {
   if (res.destroyed || res.headersSent) return
   const hasBody = status !== 204 && status !== 304
-  setHeaders(res, { ...headers, ...hasBody && { 'content-length': body.length } })
+  setHeaders(res, Object.assign({}, headers, hasBody && { 'content-length': body.length }))
   if (res.req?.httpVersionMajor === 2) writeHead.call(res, status) // HTTP/2 has no reasons.
   else writeHead.call(res, status, reason)
   end.call(res, hasBody ? body : undefined)
@@ -2957,8 +3010,8 @@ function headerEntries(headers) {
  * @returns {object}
  */
 function storedHeaders(headers, call, settings) {
-  const isInherited = ([name, value]) => String(call.headers[name]) === String(value)
-  return Object.fromEntries(Object.entries(replayable(headers, settings)).filter(header => !isInherited(header)))
+  const inherited = Object.keys(headers).filter(name => String(call.headers[name]) === String(headers[name]))
+  return omit(replayable(headers, settings), inherited)
 }
 
 // ---- lookups.cjs ----------------------------------------------------------------------------------------------------
@@ -4249,6 +4302,9 @@ function registerLookup(client, name, find, options) {
 
 const reportTimeout = 2000
 
+/** The options of reserve that the API gets in another form. */
+const notFields = ['scope', 'account', 'wait', 'labels', 'oncePer', 'oneAtATime']
+
 /**
  * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
  * results are the JSON of the API (spec §5).
@@ -4281,26 +4337,27 @@ class Client {
   }
 
   /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
-  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
-    if (!more[byOperation]) noteCall()
+  async reserve(key, options = {}) {
+    const { scope, account, wait = 0, fingerprint = '', owner = randomUUID() } = options
+    if (!options[byOperation]) noteCall()
     const sent = performance.now()
     const maxWait = milliseconds('wait', wait)
-    const fields = apiFields({ ...more, labels: undefined, oncePer: undefined, oneAtATime: undefined })
-    const subject = subjectFields(readSubject(more))
-    const body = left => ({ fingerprint, owner, ...fields, ...subject, wait: `${left}ms` })
+    const fields = Object.assign(apiFields(options, notFields), subjectFields(readSubject(options)), { fingerprint, owner })
+    const body = left => Object.assign(fields, { wait: `${left}ms` })
+    const { pays, lookup, operation, lease } = options
     const isValid = ({ token, replayed, response, question }) => {
-      return question ? (question.order ? more.pays : more.lookup) && question.token > 0 : replayed ? response : token > 0
+      return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait, mayJoin: true })
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        const outcome = more.operation && 'unknown' // A release could drop a call that was promised to be stored.
+        const outcome = operation && 'unknown' // A release could drop a call that was promised to be stored.
         await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
-        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
+        return await this.reserve(key, { ...options, scope, account, wait, fingerprint, owner: 'r' + owner })
       }
-      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
+      if (result.repeated && performance.now() - sent > milliseconds('lease', lease ?? '30s') / 2) {
         const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
         throw Object.assign(late, { uncertain: true })
       }
@@ -4391,7 +4448,7 @@ class Client {
     const tenant = accountOf(account)
     if (tenant) headers['onced-tenant'] = tenantOf(tenant)
     const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
-    return this.nodes.map(node => ({ ...node, ...request }))
+    return this.nodes.map(node => Object.assign({}, node, request))
   }
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
@@ -4546,7 +4603,7 @@ class Client {
       const fail = error => resolve({ error: (error.message || error.code) + advice(error), unsent })
       const isSecure = options.protocol === 'https:'
       const agent = !isProbe && this.#agents[Number(isSecure)]
-      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
+      const request = (isSecure ? https : http).request(Object.assign(options, { agent }), response => {
         const chunks = []
         response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
           const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
@@ -4555,7 +4612,10 @@ class Client {
         })
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
-      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
+      const timer = setTimeout(async () => {
+        await scheduler.yield() // If a handler has blocked the event loop, the response can be waiting to be read.
+        request.destroy(new Error('no response in time'))
+      }, timeout + transferTime)
       if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
         if (options.signal) socket.unref()
@@ -5940,7 +6000,7 @@ class HeldResponse {
     const { res } = this.#call
     this.#release()
     if (this.#streaming) return res.destroyed || this.#original.end.call(res, this.#body)
-    const all = { ...endToEnd(this.#headers), ...passedMark(this.status, this.#mark), ...headers }
+    const all = Object.assign(endToEnd(this.#headers), passedMark(this.status, this.#mark), headers)
     respond(res, { status: this.status, reason: this.#reason, headers: all, body: this.#body }, this.#original)
   }
 
@@ -6014,7 +6074,7 @@ class HeldResponse {
     for (const [name, value] of headerEntries(headers)) res.setHeader(name, value)
     this.status = Number(status)
     this.#reason = reason
-    this.#headers = { ...res.getHeaders() }
+    this.#headers = Object.assign({}, res.getHeaders())
     if (!this.isEventStream) return res
     this.#stream()
     if (this.#expired) setImmediate(() => this.expire()) // The client can have left before the stream began.
@@ -6132,7 +6192,7 @@ function hideDisconnect(req, res, isHidden) {
   const { emit } = connection
   const postponed = []
   const events = ['close', 'error']
-  const earlier = new Set(events.flatMap(event => connection.rawListeners(event))) // Node.js's own are among them.
+  const earlier = new Set(connection.rawListeners('close').concat(connection.rawListeners('error'))) // Node.js's own are among them.
   res.once('socket', () => earlier.add(connection.rawListeners('close').at(-1))) // after waiting for another response
   res.__onFinished = null // Otherwise, the package on-finished serves later callers with its earlier listener.
   const emitToEarlier = connection.emit = (event, ...args) => {
@@ -7546,13 +7606,14 @@ function onced(options) {
   })
 
   function oncedMiddleware(request, response, next) {
-    const call = { ...adapt(request, response, next), middleware: oncedMiddleware, creator, warnings: settings.warnings }
+    const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
     patterns.note(call)
     unmatched.note(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
+    if (applies) [call.req, call.res].forEach(expectNewProperties)
     if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
@@ -7699,11 +7760,12 @@ async function finish(call, held, operation, settings) {
   } else {
     held.send(markers(false, result?.expires_at))
   }
-  await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
+  const sending = held.sent()
+  if (sending) await within(settings.timeout, sending) // A client that does not read must not prevent a shutdown.
 }
 
 module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorResponse }
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.bec6fbe577b592d5')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.4b0aaa2e42fc3690')] ??= module.exports

@@ -4,6 +4,7 @@
 const { createHash } = require('node:crypto')
 const { OncedError, codes } = require('./errors.cjs')
 const { durations, milliseconds } = require('./options.cjs')
+const { memoize } = require('./speed.cjs')
 
 /** Returns the refusal of a node, or undefined if the call must be repeated. */
 function errorOf({ status, type = '', json }) {
@@ -67,24 +68,31 @@ function tenantOf(account) {
 }
 
 /** Returns options as fields of the API: onLapse becomes on_lapse, and numbers are milliseconds. */
-function apiFields(options) {
-  const fields = Object.entries(options).filter(([, value]) => value !== undefined).map(([name, value]) => {
-    const field = name.replace(/[A-Z]/g, letter => '_' + letter.toLowerCase())
-    return [field, name in durations ? `${milliseconds(name, value)}ms` : value]
-  })
-  return Object.fromEntries(fields)
+function apiFields(options, skipped = []) {
+  const fields = {}
+  for (const name of Object.keys(options)) {
+    const value = options[name]
+    if (value === undefined || skipped.includes(name)) continue
+    fields[snakeCase(name)] = name in durations ? `${milliseconds(name, value)}ms` : value
+  }
+  return fields
 }
+
+const snakeCase = memoize(name => name.replace(/[A-Z]/g, letter => '_' + letter.toLowerCase()))
 
 /** Returns the fields of a complete call. */
 function completion({ outcome, reason, stop, status, headers = {}, body = '', body_omitted }) {
   if (outcome) return { outcome, reason, stop }
-  const linesOf = ([name, value]) => [value].flat().map(one => [titleCase(name), String(one)])
-  const response = { status, headers: Object.entries(headers).flatMap(linesOf) }
+  const response = { status, headers: [] }
+  for (const [name, value] of Object.entries(headers)) {
+    for (const one of Array.isArray(value) ? value : [value]) response.headers.push([titleCase(name), String(one)])
+  }
   if (body_omitted) return { response: { ...response, body_omitted } }
   const bytes = Buffer.from(body)
   const text = bytes.toString()
-  const isText = Buffer.from(text).equals(bytes)
-  return { response: { ...response, ...isText ? { body: text } : { body_base64: bytes.toString('base64') } } }
+  if (Buffer.from(text).equals(bytes)) response.body = text
+  else response.body_base64 = bytes.toString('base64')
+  return { response }
 }
 
 /** @type {(response: { body?: string, body_base64?: string }) => Buffer} */
@@ -98,6 +106,6 @@ function parseObject(bytes) {
   } catch {}
 }
 
-const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
+const titleCase = memoize(name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase()))
 
 module.exports = { accountOf, apiFields, bytesOf, checkKey, completion, errorOf, flawOf, parseObject, tenantOf, titleCase }

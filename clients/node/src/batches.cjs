@@ -11,7 +11,7 @@ const { within } = require('./limits.cjs')
 
 /** @typedef {{ json?: any, uncertain?: boolean }} Share a call's result in a batch, or whether it may have been sent */
 /** @typedef {{ key: string, text: string, resolve(share: Share): void }} Member */
-/** @typedef {{ cluster: string, members: Member[], size: number }} Batch */
+/** @typedef {{ cluster: string, members: Member[], size: number, began: number }} Batch */
 /** @typedef {{ open?: Batch, sent?: Promise<unknown> }} Lane has the batch that gathers calls, and the last one in flight */
 
 const gatherTime = 5 // for which a batch waits for the one before it
@@ -63,14 +63,14 @@ class Batches {
     const text = `${head.slice(0, -1)},${json.slice(1)}`
 
     const lane = op === 'reserve' ? this.#reserves : this.#holders
-    const batch = lane.open ??= { cluster, members: [], size: 0 }
+    const batch = lane.open ??= { cluster, members: [], size: 0, began: performance.now() }
     const { members } = batch
     if (members.length === 0) batchContext.runInAsyncScope(() => this.#gather(lane, batch))
     if (members.some(member => member.key === key)) return
     this.inFlight++
     return new Promise(resolve => {
       members.push({ key, text, resolve })
-      batch.size += text.length
+      batch.size += Buffer.byteLength(text)
       if (members.length === maxMembers || batch.size > maxBatchSize) lane.open = undefined
     })
   }
@@ -91,8 +91,9 @@ class Batches {
   }
 
   /** @type {(batch: Batch) => Promise<Share[]>} returns no shares if it sends nothing */
-  async #exchange({ cluster, members }) {
-    if (members.length === 1 || cluster !== this.cluster()) return []
+  async #exchange({ cluster, members, began }) {
+    const isLate = performance.now() - began > batchTimeout // The event loop was blocked, so calls may have expired.
+    if (members.length === 1 || isLate || cluster !== this.cluster()) return []
     const body = `{"operations":[${members.map(member => member.text)}]}`
     const { status, json, unsent } = await this.send(body, batchTimeout).catch(() => ({})) // The single calls report it.
     const results = json?.results

@@ -16,10 +16,10 @@ function adapt(request, response, next) {
   if (response.raw) {
     const { raw: req, routeOptions, server: fastify } = request
     const parts = { req, res: response.raw, reply: response, route: routeOptions?.url, server: fastify?.server }
-    return { ...call, ...parts, framework: 'fastify' }
+    return Object.assign(call, parts, { framework: 'fastify' })
   }
   const parts = { req: request, res: response, prefix: request.baseUrl, route: request.route?.path }
-  return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
+  return Object.assign(call, parts, { framework: request.originalUrl ? 'express' : 'none' })
 }
 
 /** @type {(call: any) => string} It leaves out the prefix, which contains the values of its parameters. */

@@ -4,6 +4,7 @@
 const { randomUUID } = require('node:crypto')
 const http = require('node:http')
 const https = require('node:https')
+const { scheduler } = require('node:timers/promises')
 const { accountOf, apiFields, checkKey, completion, errorOf, parseObject, tenantOf } = require('./api.cjs')
 const { pollersOf } = require('./background.cjs')
 const { Batches, minBatchedTimeout, readShare } = require('./batches.cjs')
@@ -20,6 +21,9 @@ const { readSubject, subjectFields } = require('./subject.cjs')
 const { byOperation, noteCall } = require('./unmatched.cjs')
 
 const reportTimeout = 2000
+
+/** The options of reserve that the API gets in another form. */
+const notFields = ['scope', 'account', 'wait', 'labels', 'oncePer', 'oneAtATime']
 
 /**
  * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
@@ -53,26 +57,27 @@ class Client {
   }
 
   /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
-  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
-    if (!more[byOperation]) noteCall()
+  async reserve(key, options = {}) {
+    const { scope, account, wait = 0, fingerprint = '', owner = randomUUID() } = options
+    if (!options[byOperation]) noteCall()
     const sent = performance.now()
     const maxWait = milliseconds('wait', wait)
-    const fields = apiFields({ ...more, labels: undefined, oncePer: undefined, oneAtATime: undefined })
-    const subject = subjectFields(readSubject(more))
-    const body = left => ({ fingerprint, owner, ...fields, ...subject, wait: `${left}ms` })
+    const fields = Object.assign(apiFields(options, notFields), subjectFields(readSubject(options)), { fingerprint, owner })
+    const body = left => Object.assign(fields, { wait: `${left}ms` })
+    const { pays, lookup, operation, lease } = options
     const isValid = ({ token, replayed, response, question }) => {
-      return question ? (question.order ? more.pays : more.lookup) && question.token > 0 : replayed ? response : token > 0
+      return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait, mayJoin: true })
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        const outcome = more.operation && 'unknown' // A release could drop a call that was promised to be stored.
+        const outcome = operation && 'unknown' // A release could drop a call that was promised to be stored.
         await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
-        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
+        return await this.reserve(key, { ...options, scope, account, wait, fingerprint, owner: 'r' + owner })
       }
-      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
+      if (result.repeated && performance.now() - sent > milliseconds('lease', lease ?? '30s') / 2) {
         const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
         throw Object.assign(late, { uncertain: true })
       }
@@ -163,7 +168,7 @@ class Client {
     const tenant = accountOf(account)
     if (tenant) headers['onced-tenant'] = tenantOf(tenant)
     const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
-    return this.nodes.map(node => ({ ...node, ...request }))
+    return this.nodes.map(node => Object.assign({}, node, request))
   }
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
@@ -318,7 +323,7 @@ class Client {
       const fail = error => resolve({ error: (error.message || error.code) + advice(error), unsent })
       const isSecure = options.protocol === 'https:'
       const agent = !isProbe && this.#agents[Number(isSecure)]
-      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
+      const request = (isSecure ? https : http).request(Object.assign(options, { agent }), response => {
         const chunks = []
         response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
           const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
@@ -327,7 +332,10 @@ class Client {
         })
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
-      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
+      const timer = setTimeout(async () => {
+        await scheduler.yield() // If a handler has blocked the event loop, the response can be waiting to be read.
+        request.destroy(new Error('no response in time'))
+      }, timeout + transferTime)
       if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
         if (options.signal) socket.unref()

@@ -4,40 +4,45 @@
 // never have the same input. All strings have one byte per character. The Go package fingerprint is the reference.
 'use strict'
 
-const { createHmac } = require('node:crypto')
+const { createHmac, createSecretKey } = require('node:crypto')
+const { memoize } = require('./speed.cjs')
+
+const macKey = createSecretKey(createHmac('sha256', '').update('onced gateway fingerprint v1').digest())
+const mediaTypeOf = memoize(parseMediaType)
 
 /** Removes spaces and tabs from both ends. The time is linear, unlike with text.replace(/[ \t]+$/, ''). */
 const trim = text => /^[ \t]*(.*[^ \t])?/s.exec(text)[1] ?? ''
 
 const varint = n => n < 128 ? String.fromCharCode(n) : String.fromCharCode(n % 128 + 128) + varint(Math.floor(n / 128))
 const withLength = bytes => varint(bytes.length) + bytes
-const utf8 = text => Buffer.from(text).toString('latin1')
+const utf8 = text => /^[ -~]*$/.test(text) ? text : Buffer.from(text).toString('latin1')
 /** @type {(bytes: string) => string} */
 const fromUTF8 = bytes => Buffer.from(bytes, 'latin1').toString()
 const byName = ([a], [b]) => a < b ? -1 : a > b ? 1 : 0
 
 function fingerprint({ method, path, query, types, coding = '', body, sortsForm = false }) {
-  const mac = createHmac('sha256', createHmac('sha256', '').update('onced gateway fingerprint v1').digest())
+  let input = ''
   const field = (label, values) => {
-    mac.update(withLength(label) + varint(values.length) + values.map(withLength).join(''), 'latin1')
+    input += withLength(label) + varint(values.length)
+    for (const value of values) input += withLength(value)
   }
   field('method', [method])
   field('path', [path])
   field('query', sortQuery(query))
-  const media = types.length === 1 ? parseMediaType(types[0]) : undefined
+  const media = types.length === 1 ? mediaTypeOf(types[0]) : undefined
   const { type = '', params = {} } = coding ? {} : media ?? {}
   const json = /^(application|text)\/json$|\+json$/.test(type) && canonicalJSON(body)
   const parts = type.startsWith('multipart/') && params.boundary && splitParts(body.toString('latin1'), params.boundary)
   const form = sortsForm && !coding && formFields(types, body, parts)
-  if (parts || form) delete params.boundary
-  if (media) field('media', [media.type, ...Object.entries(media.params).sort(byName).flat()])
+  const isCompared = ([name]) => name !== 'boundary' || !(parts || form)
+  if (media) field('media', [media.type, ...Object.entries(media.params).filter(isCompared).sort(byName).flat()])
   else field('content-type', types)
   if (json) {
     field('json', [json])
   } else if (form || parts) {
     const list = form ? form.map(one => [orderGroup(one.name), one]).sort(byName).map(([, one]) => one) : parts
     field(form ? 'form' : 'multipart', [])
-    mac.update(varint(list.length), 'latin1')
+    input += varint(list.length)
     for (const { headers, content } of list) {
       field('part', headers.flat())
       field('content', [content])
@@ -46,7 +51,7 @@ function fingerprint({ method, path, query, types, coding = '', body, sortsForm 
     field('coding', [coding])
     field('bytes', [body.toString('latin1')])
   }
-  return 'f1:' + mac.digest('base64url')
+  return 'f1:' + createHmac('sha256', macKey).update(input, 'latin1').digest('base64url')
 }
 
 /** Returns the query parameters, sorted by name. Parameters of the same name keep their order. */

@@ -121,7 +121,7 @@ class HeldResponse {
     const { res } = this.#call
     this.#release()
     if (this.#streaming) return res.destroyed || this.#original.end.call(res, this.#body)
-    const all = { ...endToEnd(this.#headers), ...passedMark(this.status, this.#mark), ...headers }
+    const all = Object.assign(endToEnd(this.#headers), passedMark(this.status, this.#mark), headers)
     respond(res, { status: this.status, reason: this.#reason, headers: all, body: this.#body }, this.#original)
   }
 
@@ -195,7 +195,7 @@ class HeldResponse {
     for (const [name, value] of headerEntries(headers)) res.setHeader(name, value)
     this.status = Number(status)
     this.#reason = reason
-    this.#headers = { ...res.getHeaders() }
+    this.#headers = Object.assign({}, res.getHeaders())
     if (!this.isEventStream) return res
     this.#stream()
     if (this.#expired) setImmediate(() => this.expire()) // The client can have left before the stream began.
@@ -313,7 +313,7 @@ function hideDisconnect(req, res, isHidden) {
   const { emit } = connection
   const postponed = []
   const events = ['close', 'error']
-  const earlier = new Set(events.flatMap(event => connection.rawListeners(event))) // Node.js's own are among them.
+  const earlier = new Set(connection.rawListeners('close').concat(connection.rawListeners('error'))) // Node.js's own are among them.
   res.once('socket', () => earlier.add(connection.rawListeners('close').at(-1))) // after waiting for another response
   res.__onFinished = null // Otherwise, the package on-finished serves later callers with its earlier listener.
   const emitToEarlier = connection.emit = (event, ...args) => {

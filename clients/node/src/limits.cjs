@@ -18,10 +18,15 @@ const sleep = (ms, isBackground = false) => new Promise(resolve => {
 
 /** Returns the result of a promise, or undefined after ms. */
 function within(ms, promise, isBackground = false) {
-  let timer
-  const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
-  if (isBackground) timer.unref()
-  return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, ms)
+    if (isBackground) timer.unref()
+    const after = settle => value => {
+      clearTimeout(timer)
+      settle(value)
+    }
+    Promise.resolve(promise).then(after(resolve), after(reject))
+  })
 }
 
 module.exports = {

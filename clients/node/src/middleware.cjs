@@ -17,6 +17,7 @@ const { answer, markers, misleads, problem, refusal, replay } = require('./respo
 const { matchRule, warnOfLabels } = require('./rules.cjs')
 const { checkNesting, setUp } = require('./setup.cjs')
 const { delayClose, shutdown } = require('./shutdown.cjs')
+const { expectNewProperties } = require('./speed.cjs')
 const { newOperation } = require('./steps.cjs')
 const { UnmatchedCheck } = require('./unmatched.cjs')
 
@@ -40,13 +41,14 @@ function onced(options) {
   })
 
   function oncedMiddleware(request, response, next) {
-    const call = { ...adapt(request, response, next), middleware: oncedMiddleware, creator, warnings: settings.warnings }
+    const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
     patterns.note(call)
     unmatched.note(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
+    if (applies) [call.req, call.res].forEach(expectNewProperties)
     if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
@@ -193,7 +195,8 @@ async function finish(call, held, operation, settings) {
   } else {
     held.send(markers(false, result?.expires_at))
   }
-  await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
+  const sending = held.sent()
+  if (sending) await within(settings.timeout, sending) // A client that does not read must not prevent a shutdown.
 }
 
 module.exports = { onced }

@@ -261,10 +261,10 @@ class Operation {
     let granted
     try {
       granted = await client.reserve(key, {
-        [byOperation]: true,
-        ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays: pays ?? undefined, ...this.fields,
-        ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
+        account: this.options.account, scope: this.options.scope, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays: pays ?? undefined,
+        observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
+        [byOperation]: true, ...this.fields, ...subject, // V8 adds the properties after these more slowly.
       })
     } catch (error) {
       const { code, record } = error

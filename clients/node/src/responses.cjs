@@ -95,7 +95,11 @@ function endToEnd(headers) {
     'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
 }
 
-const omit = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)))
+function omit(object, names) {
+  const rest = {}
+  for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
+  return rest
+}
 
 /** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
 const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
@@ -153,7 +157,7 @@ function answer({ res, headers }, response) {
 function respond(res, { status, reason = http.STATUS_CODES[status], headers, body }, { writeHead, end } = res) {
   if (res.destroyed || res.headersSent) return
   const hasBody = status !== 204 && status !== 304
-  setHeaders(res, { ...headers, ...hasBody && { 'content-length': body.length } })
+  setHeaders(res, Object.assign({}, headers, hasBody && { 'content-length': body.length }))
   if (res.req?.httpVersionMajor === 2) writeHead.call(res, status) // HTTP/2 has no reasons.
   else writeHead.call(res, status, reason)
   end.call(res, hasBody ? body : undefined)
@@ -187,8 +191,8 @@ function headerEntries(headers) {
  * @returns {object}
  */
 function storedHeaders(headers, call, settings) {
-  const isInherited = ([name, value]) => String(call.headers[name]) === String(value)
-  return Object.fromEntries(Object.entries(replayable(headers, settings)).filter(header => !isInherited(header)))
+  const inherited = Object.keys(headers).filter(name => String(call.headers[name]) === String(headers[name]))
+  return omit(replayable(headers, settings), inherited)
 }
 
 module.exports = {
