@@ -2350,7 +2350,7 @@ class Operation {
   #granted = 0 // when the last successful reserve or renew was sent, in this process's time
   #expired = false // The lease had ended before it was renewed.
   #ending // how the operation ended
-  #recording = Promise.resolve()
+  #recording // the result of the last call of record
   #timer // of the next renewal
   #lost = new AbortController()
 
@@ -2478,15 +2478,21 @@ class Operation {
   record(ending) {
     shutdown.begin(this)
     this.#ending = ending
-    this.#recording = this.#recording.then(() => this.#record(ending)).then(result => {
+    this.#recording = this.#recordAfter(this.#recording, ending)
+    return this.#recording
+  }
+
+  async #recordAfter(earlier, ending) {
+    try {
+      await earlier
+      const result = await this.#record(ending)
       if (ending.outcome === 'unknown' && !result.refusal && this.settings.onLapse !== 'retry') {
         this.announce({ attempt: this.attempt, token: this.token, reason: ending.reason })
       }
       return result
-    }).finally(() => {
+    } finally {
       if (this.#ending === ending) this.stop()
-    })
-    return this.#recording
+    }
   }
 
   /** Notes that nothing is left to record. */
@@ -2914,6 +2920,7 @@ function endToEnd(headers) {
     'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
 }
 
+/** @type {(object: any, names: string[]) => Record<string, any>} */
 function omit(object, names) {
   const rest = {}
   for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
@@ -6712,12 +6719,13 @@ function warnOfRule({ warnings }, log, mistake) {
 async function identify(call, settings) {
   const { req, req: { method } } = call
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
-  let account = mayPass ? undefined : await findAccount(call, settings)
+  const findAccount = () => settings.account && settings.account(call.request)
+  let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
   key ??= await keyFromFunction(call, bytes, settings)
   if (!key) return undefined
-  if (mayPass) account = await findAccount(call, settings)
+  if (mayPass) account = requireAccount(await findAccount(), settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
   const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
   if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
@@ -6754,12 +6762,12 @@ function recordedRoute(call) {
 }
 
 /**
- * @param {{ request: unknown }} call
+ * @param {unknown} value the result of the option account
  * @param {{ account?: Function }} settings
- * @returns {Promise<string | undefined>} undefined if all callers share their keys
+ * @returns {string | undefined} undefined if all callers share their keys
  */
-async function findAccount({ request }, settings) {
-  const account = settings.account && accountOf(await settings.account(request))
+function requireAccount(value, settings) {
+  const account = settings.account && accountOf(value)
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   return account
 }
@@ -7691,7 +7699,7 @@ async function protect(call, client, settings) {
   }
   // In the meantime, other middleware, such as a timeout, may have responded, or the client may have disconnected.
   if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
-  return run(call, operation, settings)
+  return await run(call, operation, settings)
 }
 
 /** Step 3: runs the handler. When the handler ends its response, finish takes over. */
@@ -7714,16 +7722,20 @@ async function run(call, operation, settings) {
   const frame = held.watch.frame = operation.frame
   frame.mayHaveEffect = !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
-  held.onEnd = () => {
+  held.onEnd = async () => {
     frame.mayHaveEffect = false
     if (frame.lastError?.record?.key === operation.id.key && frame.lastError.code === 'idempotency_conflict') {
       log.warn('onced: a handler has called onced with the key of its own request; take the middleware off this route')
     }
     clearTimeout(timer)
     shutdown.begin(held)
-    finish(call, held, operation, settings)
-      .catch(error => log.error('onced: sending a response failed:', error))
-      .finally(() => shutdown.end(held))
+    try {
+      await finish(call, held, operation, settings)
+    } catch (error) {
+      log.error('onced: sending a response failed:', error)
+    } finally {
+      shutdown.end(held)
+    }
   }
   req.headers['idempotency-key'] = operation.id.key // without quotes, so that handlers see one form of the key
   request.onced = operation.reservation()
@@ -7768,4 +7780,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.4b0aaa2e42fc3690')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.640acec7d5e0dc4b')] ??= module.exports

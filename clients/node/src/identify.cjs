@@ -20,12 +20,13 @@ const { templateOf } = require('./templates.cjs')
 async function identify(call, settings) {
   const { req, req: { method } } = call
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
-  let account = mayPass ? undefined : await findAccount(call, settings)
+  const findAccount = () => settings.account && settings.account(call.request)
+  let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
   key ??= await keyFromFunction(call, bytes, settings)
   if (!key) return undefined
-  if (mayPass) account = await findAccount(call, settings)
+  if (mayPass) account = requireAccount(await findAccount(), settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
   const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
   if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
@@ -62,12 +63,12 @@ function recordedRoute(call) {
 }
 
 /**
- * @param {{ request: unknown }} call
+ * @param {unknown} value the result of the option account
  * @param {{ account?: Function }} settings
- * @returns {Promise<string | undefined>} undefined if all callers share their keys
+ * @returns {string | undefined} undefined if all callers share their keys
  */
-async function findAccount({ request }, settings) {
-  const account = settings.account && accountOf(await settings.account(request))
+function requireAccount(value, settings) {
+  const account = settings.account && accountOf(value)
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   return account
 }

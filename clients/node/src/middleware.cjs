@@ -126,7 +126,7 @@ async function protect(call, client, settings) {
   }
   // In the meantime, other middleware, such as a timeout, may have responded, or the client may have disconnected.
   if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
-  return run(call, operation, settings)
+  return await run(call, operation, settings)
 }
 
 /** Step 3: runs the handler. When the handler ends its response, finish takes over. */
@@ -149,16 +149,20 @@ async function run(call, operation, settings) {
   const frame = held.watch.frame = operation.frame
   frame.mayHaveEffect = !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
-  held.onEnd = () => {
+  held.onEnd = async () => {
     frame.mayHaveEffect = false
     if (frame.lastError?.record?.key === operation.id.key && frame.lastError.code === 'idempotency_conflict') {
       log.warn('onced: a handler has called onced with the key of its own request; take the middleware off this route')
     }
     clearTimeout(timer)
     shutdown.begin(held)
-    finish(call, held, operation, settings)
-      .catch(error => log.error('onced: sending a response failed:', error))
-      .finally(() => shutdown.end(held))
+    try {
+      await finish(call, held, operation, settings)
+    } catch (error) {
+      log.error('onced: sending a response failed:', error)
+    } finally {
+      shutdown.end(held)
+    }
   }
   req.headers['idempotency-key'] = operation.id.key // without quotes, so that handlers see one form of the key
   request.onced = operation.reservation()

@@ -51,7 +51,7 @@ class Operation {
   #granted = 0 // when the last successful reserve or renew was sent, in this process's time
   #expired = false // The lease had ended before it was renewed.
   #ending // how the operation ended
-  #recording = Promise.resolve()
+  #recording // the result of the last call of record
   #timer // of the next renewal
   #lost = new AbortController()
 
@@ -179,15 +179,21 @@ class Operation {
   record(ending) {
     shutdown.begin(this)
     this.#ending = ending
-    this.#recording = this.#recording.then(() => this.#record(ending)).then(result => {
+    this.#recording = this.#recordAfter(this.#recording, ending)
+    return this.#recording
+  }
+
+  async #recordAfter(earlier, ending) {
+    try {
+      await earlier
+      const result = await this.#record(ending)
       if (ending.outcome === 'unknown' && !result.refusal && this.settings.onLapse !== 'retry') {
         this.announce({ attempt: this.attempt, token: this.token, reason: ending.reason })
       }
       return result
-    }).finally(() => {
+    } finally {
       if (this.#ending === ending) this.stop()
-    })
-    return this.#recording
+    }
   }
 
   /** Notes that nothing is left to record. */

@@ -95,6 +95,7 @@ function endToEnd(headers) {
     'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
 }
 
+/** @type {(object: any, names: string[]) => Record<string, any>} */
 function omit(object, names) {
   const rest = {}
   for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
