@@ -37,7 +37,7 @@ const rules = [
   ['numbers are compared as written', 'fingerprints', "'n' + withLength(token)", "'n' + withLength(String(Number(token)))"],
   ['repeated members are compared byte by byte', 'fingerprints', "throw new Error('repeated member')", ''],
   ['the order of query parameters does not matter', 'fingerprints', 'text]).sort(byName)', 'text])'],
-  ['the boundary does not matter', 'fingerprints', 'if (parts || form) delete params.boundary', ''],
+  ['the boundary does not matter', 'fingerprints', '.filter(isCompared)', ''],
   ['an ID cannot be the encoding of another one', 'ids', ' && !isEncoded(id)', ''],
   ['the order of form fields does not matter', 'forms', 'one]).sort(byName)', 'one])'],
   ['text on a page stays text', 'pages', 'sign => entities[sign]', 'sign => sign'],
@@ -56,7 +56,7 @@ const rules = [
   ['storing is repeated after any other error', 'responses', 'if (result) return result', 'return result ?? {}'],
   ['a call is repeated on another node', 'failover', '(first + i) % this.nodes.length', '0'],
   ['a refusal is final', 'failover', 'if (error) throw Object.assign(error, { uncertain })', ''],
-  ['the owner stays the same', 'failover', 'fingerprint, owner, ...', 'fingerprint, owner: randomUUID(), ...'],
+  ['the owner stays the same', 'failover', '(fields, { wait:', '(fields, { owner: randomUUID(), wait:'],
   ['a reserve that may have taken effect is canceled', 'failover', 'uncertain ||= !result.unsent', ''],
   ['a late reservation is not used', 'failover', 'if (result.repeated &&', 'if (false &&'],
 ]
