@@ -971,7 +971,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
 const gatherTime = 5 // for which a batch waits for the one before it
 const batchTimeout = 500 // A replay must not wait long for neighbors that need a majority.
 const batchPause = 5000 // for which all calls are sent alone after a batch has failed
-const minBatchedTimeout = 2000 // A call needs time to go on alone.
+const minBatchedTimeout = 2000 // A call with a shorter timeout or lease cannot afford a batch that fails.
 const maxMembers = 100
 const maxBatchSize = 64 << 10
 
@@ -989,10 +989,12 @@ class Batches {
   /**
    * @param {() => string | undefined} cluster returns the ID of the cluster if the current node is known to enforce it
    * @param {(body: string, timeout: number) => Promise<any>} send sends a batch to that node once
+   * @param {(message: string) => void} warn
    */
-  constructor(cluster, send) {
+  constructor(cluster, send, warn) {
     this.cluster = cluster
     this.send = send
+    this.warn = warn
   }
 
   /**
@@ -1009,6 +1011,7 @@ class Batches {
     const fields = body(0)
     // A node pauses before it repeats a reserve with an answer. And only the account may choose the tenant.
     if (fields.pays?.answer || 'tenant' in fields) return
+    if (parseFloat(fields.lease) < minBatchedTimeout) return
     const json = JSON.stringify(fields)
     if (json === '{}') return // It lacks its token.
     if (Buffer.byteLength(json) > (fields.response ? 16 << 10 : 1 << 10)) return // A node applies max_request_bytes only to single calls.
@@ -1049,13 +1052,14 @@ class Batches {
     const isLate = performance.now() - began > batchTimeout // The event loop was blocked, so calls may have expired.
     if (members.length === 1 || isLate || cluster !== this.cluster()) return []
     const body = `{"operations":[${members.map(member => member.text)}]}`
-    const { status, json, unsent } = await this.send(body, batchTimeout).catch(() => ({})) // The single calls report it.
+    const { status, json, unsent, error } = await this.send(body, batchTimeout).catch(error => ({ error }))
     const results = json?.results
     const isComplete = status === 200 && Array.isArray(results) && results.length === members.length
     const isValid = isComplete && members.every(({ key }, i) => results[i] && (results[i].key ?? key) === key) // A replay has no key.
-    // An older node would refuse the tenants of the next batches, too.
-    if (!isValid || results.some(({ detail }) => /"tenant" is unknown/.test(detail))) this.#pausedUntil = performance.now() + batchPause
-    return isValid ? results.map(json => ({ json })) : members.map(() => ({ uncertain: !unsent }))
+    if (isValid) return results.map(json => ({ json }))
+    this.#pausedUntil = performance.now() + batchPause
+    this.warn(`onced: a batch failed; sending its calls one by one: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    return members.map(() => ({ uncertain: !unsent }))
   }
 }
 
@@ -1959,7 +1963,7 @@ const isFirstVisit = object => !wrapped.has(object) && Boolean(wrapped.add(objec
 
 /** Returns the values of all lines of a header. Node.js joins them in req.headers. */
 function headerLines({ rawHeaders }, name) {
-  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].length === name.length && rawHeaders[i - 1].toLowerCase() === name)
+  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].toLowerCase() === name)
 }
 
 /**
@@ -4322,7 +4326,11 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
-  #batches = new Batches(() => this.#binding.enforcedAt(this.#current), (body, limit) => this.#sendBatch(body, limit))
+  #batches = new Batches(
+    () => this.#binding.enforcedAt(this.#current),
+    (body, limit) => this.#sendBatch(body, limit),
+    message => this.log.warn(message),
+  )
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
   #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
 
@@ -4621,7 +4629,8 @@ class Client {
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
       const timer = setTimeout(async () => {
         await scheduler.yield() // If a handler has blocked the event loop, the response can be waiting to be read.
-        request.destroy(new Error('no response in time'))
+        fail(new Error('no response in time'))
+        request.destroy() // An error could reach a socket that has just lost its listeners, and end the process.
       }, timeout + transferTime)
       if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
@@ -7780,4 +7789,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.640acec7d5e0dc4b')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.94adb1d9a7f68b2b')] ??= module.exports

@@ -1046,7 +1046,7 @@ _BUSY_CALLS = 3  # With fewer concurrent calls, a batch is not worth the wait.
 _GATHER_PAUSES = [0.001] * 5  # seconds. A batch leaves after a pause in which nobody has joined it.
 _BATCH_TIME = 0.5  # seconds for the response. A replay must not wait long for members that need a majority.
 _ALONE_TIME = 5  # seconds without batches after one has failed
-_MIN_TIMEOUT = 2  # seconds. A call with less cannot afford a batch that fails.
+_MIN_TIMEOUT = 2  # seconds. A call with a shorter timeout or lease cannot afford a batch that fails.
 _MAX_MEMBERS = 32  # Proxies often refuse bodies above 1 MiB.
 # A large call would delay the others, and a node applies max_request_bytes only to single calls. Renewals cannot wait.
 _MAX_MEMBER_BYTES = {"reserve": 1 << 10, "release": 1 << 10, "complete": 16 << 10}
@@ -1061,9 +1061,11 @@ class _Member:
     uncertain = False  # It may have taken effect in a batch.
     has_left = False  # No batch may send it anymore.
 
-    def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, **options: Any) -> None:
+    def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, *, account: Any = None,
+                 wait: Any = 0, timeout: Any = 30, held: Any = None, quiet: bool = False) -> None:
         self.client, self.key, self.call = client, key, call
-        self.fields, self.scope, self.options = fields, scope or "", options
+        self.fields, self.scope, self.account = fields, scope or "", account
+        self.may_wait, self.timeout, self.held = bool(wait), _seconds("timeout", timeout), held
         self.began = time.monotonic()
 
     def wait(self) -> None:
@@ -1095,19 +1097,20 @@ class _Member:
             return None
         # Reserves never delay the calls of holders. A forked process lacks the thread that would send its parent's batch.
         lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
-        held, account = self.options.get("held"), self.options.get("account")
-        if not lane.enter(self) or held and not client._binding.hold(held):
+        if not lane.enter(self) or self.held and not client._binding.hold(self.held):
             return None
-        tenant = None if account is None else tenant_of(_account_name(account))
+        tenant = None if self.account is None else tenant_of(_account_name(self.account))
         self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})
         return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
 
     def may_join(self) -> bool:
-        if self.options.get("wait") and "answer" in (self.fields.get("pays") or ()):
+        if self.may_wait and "answer" in (self.fields.get("pays") or ()):
             return False  # Its repetition would skip the node's pause before the next lookup.
         if type(self.scope) is not str or not isinstance(self.key, str):
             return False  # JSON and a URL spell an enum differently, so its retry would miss the record.
-        return self.call in _MAX_MEMBER_BYTES and _seconds("timeout", self.options.get("timeout", 30)) >= _MIN_TIMEOUT
+        if "tenant" in self.fields:
+            return False  # Only a batch would accept this mistake.
+        return self.call in _MAX_MEMBER_BYTES and min(self.timeout, self.fields.get("lease") or 30) >= _MIN_TIMEOUT
 
     def decide(self, expected: str) -> dict[str, Any] | None:
         """Returns the result from the batch, raises its refusal, or returns None if the call must continue alone."""
@@ -1118,8 +1121,8 @@ class _Member:
             return result
         error = _error_of(status, result)
         self.uncertain = not error.final
-        must_wait = self.options.get("wait") and status == 409 and error.retry == "same_key"  # A batch cannot do that.
-        if error.final and not must_wait and status != 400:  # Older nodes do not know all fields of a batch.
+        must_wait = self.may_wait and status == 409 and error.retry == "same_key"  # A batch cannot do that.
+        if error.final and not must_wait and status != 400:  # A call can be invalid only as part of a batch.
             raise error
         return None
 
@@ -1181,11 +1184,11 @@ class _Batch:
             self.leader.client.log.warning("a batch failed; sending its calls one by one: %s: %s", self.node.url, error)
         finally:
             self.running.release()
-            for member in self.members.values():
+            for member in sorted(self.members.values(), key=_Member.is_done, reverse=True):
                 if member.resume and member.is_done():
                     member.resume()
                 elif member.resume:
-                    _in_background(member.resume)
+                    _in_background(member.resume)  # These come last, because this blocks if no thread can start.
 
     def gather(self) -> None:
         try:
@@ -7183,7 +7186,7 @@ class _Middleware:
         return self.replay(stored, request) if stored else self.confirm(operation, request)
 
     def _wait_of(self, request: Request) -> float:
-        return self.navigation_wait if self.navigation_wait != self.wait and _is_navigation(request) else self.wait
+        return self.navigation_wait if _is_navigation(request) else self.wait
 
     def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
@@ -7329,8 +7332,8 @@ async def _begin_async(middleware: _Middleware, route: _Route, request: Request,
     if is_plain and _suits_loop(middleware, len(request.body)) and not request._no_order and not _current.get():
         with contextlib.suppress(OncedError):  # begin refuses the request.
             operation = middleware.prepare(route, request, account)
-    # A shorter lease can need a renewal first. In an outage, a reserve has no time for a batch.
-    if operation and operation.lease >= 1 and not operation.client._down_until:
+    # In an outage, a reserve has no time for a batch.
+    if operation and not operation.client._down_until:
         fields = operation.client._reserve_fields(_tag=operation.tag, **operation.options)
         first = operation._ahead = _Member(operation.client, operation.key, "reserve", fields, **operation.target,
                                            wait=middleware._wait_of(request))

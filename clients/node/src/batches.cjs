@@ -17,7 +17,7 @@ const { within } = require('./limits.cjs')
 const gatherTime = 5 // for which a batch waits for the one before it
 const batchTimeout = 500 // A replay must not wait long for neighbors that need a majority.
 const batchPause = 5000 // for which all calls are sent alone after a batch has failed
-const minBatchedTimeout = 2000 // A call needs time to go on alone.
+const minBatchedTimeout = 2000 // A call with a shorter timeout or lease cannot afford a batch that fails.
 const maxMembers = 100
 const maxBatchSize = 64 << 10
 
@@ -35,10 +35,12 @@ class Batches {
   /**
    * @param {() => string | undefined} cluster returns the ID of the cluster if the current node is known to enforce it
    * @param {(body: string, timeout: number) => Promise<any>} send sends a batch to that node once
+   * @param {(message: string) => void} warn
    */
-  constructor(cluster, send) {
+  constructor(cluster, send, warn) {
     this.cluster = cluster
     this.send = send
+    this.warn = warn
   }
 
   /**
@@ -55,6 +57,7 @@ class Batches {
     const fields = body(0)
     // A node pauses before it repeats a reserve with an answer. And only the account may choose the tenant.
     if (fields.pays?.answer || 'tenant' in fields) return
+    if (parseFloat(fields.lease) < minBatchedTimeout) return
     const json = JSON.stringify(fields)
     if (json === '{}') return // It lacks its token.
     if (Buffer.byteLength(json) > (fields.response ? 16 << 10 : 1 << 10)) return // A node applies max_request_bytes only to single calls.
@@ -95,13 +98,14 @@ class Batches {
     const isLate = performance.now() - began > batchTimeout // The event loop was blocked, so calls may have expired.
     if (members.length === 1 || isLate || cluster !== this.cluster()) return []
     const body = `{"operations":[${members.map(member => member.text)}]}`
-    const { status, json, unsent } = await this.send(body, batchTimeout).catch(() => ({})) // The single calls report it.
+    const { status, json, unsent, error } = await this.send(body, batchTimeout).catch(error => ({ error }))
     const results = json?.results
     const isComplete = status === 200 && Array.isArray(results) && results.length === members.length
     const isValid = isComplete && members.every(({ key }, i) => results[i] && (results[i].key ?? key) === key) // A replay has no key.
-    // An older node would refuse the tenants of the next batches, too.
-    if (!isValid || results.some(({ detail }) => /"tenant" is unknown/.test(detail))) this.#pausedUntil = performance.now() + batchPause
-    return isValid ? results.map(json => ({ json })) : members.map(() => ({ uncertain: !unsent }))
+    if (isValid) return results.map(json => ({ json }))
+    this.#pausedUntil = performance.now() + batchPause
+    this.warn(`onced: a batch failed; sending its calls one by one: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    return members.map(() => ({ uncertain: !unsent }))
   }
 }
 

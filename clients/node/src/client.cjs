@@ -35,7 +35,11 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
-  #batches = new Batches(() => this.#binding.enforcedAt(this.#current), (body, limit) => this.#sendBatch(body, limit))
+  #batches = new Batches(
+    () => this.#binding.enforcedAt(this.#current),
+    (body, limit) => this.#sendBatch(body, limit),
+    message => this.log.warn(message),
+  )
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
   #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
 
@@ -334,7 +338,8 @@ class Client {
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
       const timer = setTimeout(async () => {
         await scheduler.yield() // If a handler has blocked the event loop, the response can be waiting to be read.
-        request.destroy(new Error('no response in time'))
+        fail(new Error('no response in time'))
+        request.destroy() // An error could reach a socket that has just lost its listeners, and end the process.
       }, timeout + transferTime)
       if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {

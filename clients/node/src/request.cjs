@@ -10,7 +10,7 @@ const { isFirstVisit } = require('./watches.cjs')
 
 /** Returns the values of all lines of a header. Node.js joins them in req.headers. */
 function headerLines({ rawHeaders }, name) {
-  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].length === name.length && rawHeaders[i - 1].toLowerCase() === name)
+  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].toLowerCase() === name)
 }
 
 /**

@@ -112,6 +112,7 @@ describe('batches', { timeout: 120_000 }, () => {
       client.reserve(keys[1]),
       client.reserve(keys[1]),
       client.reserve(keys[2], { request: 'x'.repeat(1000) }),
+      client.reserve(randomUUID(), { lease: '1s' }),
       client.reserve(keys[3], { pays: { answer: { token: 1 } } }),
     ].map(codeOf))
     const batches = proxy.batches.slice(1).map(batch => batch.map(({ key }) => key))
@@ -185,16 +186,17 @@ describe('batches', { timeout: 120_000 }, () => {
     'has an empty result': ({ json }) => { json.results[0] = null },
     'has its results in another order': ({ json }) => json.results.reverse(),
   }
-  const tenantIsUnknown = ({ json }) => json.results.fill(problem(400, 'invalid_request', 'the field "tenant" is unknown'))
   const isUnavailable = ({ json }) => json.results.fill(problem(503, 'unavailable'))
 
-  for (const [name, fault] of Object.entries({ ...faults, 'reaches an older node': tenantIsUnknown })) {
+  for (const [name, fault] of Object.entries(faults)) {
     it(`goes on alone for five seconds if a batch ${name}`, async t => {
-      const { advance, proxy, reserveAll } = await setUp(t)
+      const warn = t.mock.fn()
+      const { advance, proxy, reserveAll } = await setUp(t, { log: { warn } })
       proxy.onBatch = (response, res) => fault(response, res, advance)
       const keys = newKeys(2)
       const granted = await reserveAll(keys)
       assert.deepEqual(granted.map(({ key, repeated }) => [key, repeated]), keys.map(key => [key, true]))
+      assert.match(warn.mock.calls[0].arguments[0], /a batch failed/)
       proxy.onBatch = () => {}
       for (const [ms, count] of [[4999, 1], [1, 2]]) {
         advance(ms)

@@ -40,7 +40,7 @@ FAULTS = {
     "another order": change_results(lambda results: results[::-1]),
     "too few": change_results(lambda results: results[:2]),
     "no leader": change_results(lambda _: [{"status": 503, "code": "unavailable"}] * 3),
-    "older node": change_results(lambda _: [{"status": 400, "code": "invalid_request"}] * 3),
+    "invalid": change_results(lambda _: [{"status": 400, "code": "invalid_request"}] * 3),
 }
 
 
@@ -58,8 +58,9 @@ class Case(unittest.TestCase):
         send = self.client.nodes[0].send
 
         def watched(connection, method, path, *more):
+            hook = self.on_batch if path == "/v1/batch" else self.on_call
             self.sent.append(path.partition("?")[0].removeprefix("/v1/").removeprefix("keys/"))
-            return (self.on_batch if path == "/v1/batch" else self.on_call)(send(connection, method, path, *more))
+            return hook(send(connection, method, path, *more))
 
         self.client.nodes[0].send = watched
 
@@ -161,6 +162,8 @@ class Threads(Case):
         answer = {"order": ["1"], "answer": {"token": 1, "status": "unpaid"}}
         self.reserve("a", account="other").result()
         self.reserve("enum", scope=enum.Enum("Scope", {"A": "a"}, type=str).A).result()
+        self.reserve("brief", lease=1).result()
+        self.assertEqual(self.reserve("mistake", tenant="x").exception().code, "invalid_request")
         self.reserve("hurried", timeout=1.9).exception()
         self.reserve("answer", wait=0.01, pays=answer).exception()
         token = self.other.reserve("large", scope=self.scope)["token"]
@@ -239,7 +242,7 @@ class EventLoop(Case, unittest.IsolatedAsyncioTestCase):
     async def test_blocked_loop(self):
         """The leases are renewed even if the loop has not seen the reservations yet."""
         self.gather(3)
-        arrival, requests = self.hold("on_batch"), self.start(lease=6)
+        arrival, requests = self.hold("on_batch"), self.start(lease=12)
         await asyncio.to_thread(eventually, lambda: self.sent)
         arrival.set()
         eventually(lambda: all(f"{key}/renew" in self.sent for key in KEYS))

@@ -1,4 +1,7 @@
-"""A misframed response could reach another customer. The parser h11 is the reference for the random ones."""
+"""A misframed response could reach another customer. The parser h11 is the reference for the random ones.
+
+For a longer search, set ONCED_FUZZ_ROUNDS.
+"""
 
 import http.client
 import os

@@ -37,8 +37,8 @@ async def _begin_async(middleware: _Middleware, route: _Route, request: Request,
     if is_plain and _suits_loop(middleware, len(request.body)) and not request._no_order and not _current.get():
         with contextlib.suppress(OncedError):  # begin refuses the request.
             operation = middleware.prepare(route, request, account)
-    # A shorter lease can need a renewal first. In an outage, a reserve has no time for a batch.
-    if operation and operation.lease >= 1 and not operation.client._down_until:
+    # In an outage, a reserve has no time for a batch.
+    if operation and not operation.client._down_until:
         fields = operation.client._reserve_fields(_tag=operation.tag, **operation.options)
         first = operation._ahead = _Member(operation.client, operation.key, "reserve", fields, **operation.target,
                                            wait=middleware._wait_of(request))

@@ -28,7 +28,7 @@ _BUSY_CALLS = 3  # With fewer concurrent calls, a batch is not worth the wait.
 _GATHER_PAUSES = [0.001] * 5  # seconds. A batch leaves after a pause in which nobody has joined it.
 _BATCH_TIME = 0.5  # seconds for the response. A replay must not wait long for members that need a majority.
 _ALONE_TIME = 5  # seconds without batches after one has failed
-_MIN_TIMEOUT = 2  # seconds. A call with less cannot afford a batch that fails.
+_MIN_TIMEOUT = 2  # seconds. A call with a shorter timeout or lease cannot afford a batch that fails.
 _MAX_MEMBERS = 32  # Proxies often refuse bodies above 1 MiB.
 # A large call would delay the others, and a node applies max_request_bytes only to single calls. Renewals cannot wait.
 _MAX_MEMBER_BYTES = {"reserve": 1 << 10, "release": 1 << 10, "complete": 16 << 10}
@@ -43,9 +43,11 @@ class _Member:
     uncertain = False  # It may have taken effect in a batch.
     has_left = False  # No batch may send it anymore.
 
-    def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, **options: Any) -> None:
+    def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, *, account: Any = None,
+                 wait: Any = 0, timeout: Any = 30, held: Any = None, quiet: bool = False) -> None:
         self.client, self.key, self.call = client, key, call
-        self.fields, self.scope, self.options = fields, scope or "", options
+        self.fields, self.scope, self.account = fields, scope or "", account
+        self.may_wait, self.timeout, self.held = bool(wait), _seconds("timeout", timeout), held
         self.began = time.monotonic()
 
     def wait(self) -> None:
@@ -77,19 +79,20 @@ class _Member:
             return None
         # Reserves never delay the calls of holders. A forked process lacks the thread that would send its parent's batch.
         lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
-        held, account = self.options.get("held"), self.options.get("account")
-        if not lane.enter(self) or held and not client._binding.hold(held):
+        if not lane.enter(self) or self.held and not client._binding.hold(self.held):
             return None
-        tenant = None if account is None else tenant_of(_account_name(account))
+        tenant = None if self.account is None else tenant_of(_account_name(self.account))
         self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})
         return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
 
     def may_join(self) -> bool:
-        if self.options.get("wait") and "answer" in (self.fields.get("pays") or ()):
+        if self.may_wait and "answer" in (self.fields.get("pays") or ()):
             return False  # Its repetition would skip the node's pause before the next lookup.
         if type(self.scope) is not str or not isinstance(self.key, str):
             return False  # JSON and a URL spell an enum differently, so its retry would miss the record.
-        return self.call in _MAX_MEMBER_BYTES and _seconds("timeout", self.options.get("timeout", 30)) >= _MIN_TIMEOUT
+        if "tenant" in self.fields:
+            return False  # Only a batch would accept this mistake.
+        return self.call in _MAX_MEMBER_BYTES and min(self.timeout, self.fields.get("lease") or 30) >= _MIN_TIMEOUT
 
     def decide(self, expected: str) -> dict[str, Any] | None:
         """Returns the result from the batch, raises its refusal, or returns None if the call must continue alone."""
@@ -100,8 +103,8 @@ class _Member:
             return result
         error = _error_of(status, result)
         self.uncertain = not error.final
-        must_wait = self.options.get("wait") and status == 409 and error.retry == "same_key"  # A batch cannot do that.
-        if error.final and not must_wait and status != 400:  # Older nodes do not know all fields of a batch.
+        must_wait = self.may_wait and status == 409 and error.retry == "same_key"  # A batch cannot do that.
+        if error.final and not must_wait and status != 400:  # A call can be invalid only as part of a batch.
             raise error
         return None
 
@@ -163,11 +166,11 @@ class _Batch:
             self.leader.client.log.warning("a batch failed; sending its calls one by one: %s: %s", self.node.url, error)
         finally:
             self.running.release()
-            for member in self.members.values():
+            for member in sorted(self.members.values(), key=_Member.is_done, reverse=True):
                 if member.resume and member.is_done():
                     member.resume()
                 elif member.resume:
-                    _in_background(member.resume)
+                    _in_background(member.resume)  # These come last, because this blocks if no thread can start.
 
     def gather(self) -> None:
         try:

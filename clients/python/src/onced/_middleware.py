@@ -390,7 +390,7 @@ class _Middleware:
         return self.replay(stored, request) if stored else self.confirm(operation, request)
 
     def _wait_of(self, request: Request) -> float:
-        return self.navigation_wait if self.navigation_wait != self.wait and _is_navigation(request) else self.wait
+        return self.navigation_wait if _is_navigation(request) else self.wait
 
     def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
