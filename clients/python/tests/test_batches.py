@@ -9,7 +9,7 @@ import threading
 import time
 import unittest
 import uuid
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from unittest import mock
 
 from support import MODULES, TIMEOUT, Node, eventually, onced, require
@@ -154,6 +154,22 @@ class Threads(Case):
         self.reserve("c").result()
         first.result()
         self.assertEqual(self.runs, ["a", "c"])
+
+    def test_members_end_before_their_leader(self):
+        self.gather(2)
+        send, second = BATCHES._Batch.send, Future()
+
+        def send_and_pause(batch):
+            send(batch)
+            batch.running.release()
+            second.result().result()
+            batch.running.acquire()
+
+        with mock.patch.object(BATCHES._Batch, "send", send_and_pause):
+            first = self.reserve("a")
+            eventually(lambda: any(lane.gathering for lane in list(self.client._lanes.values())))
+            second.set_result(self.reserve("b"))
+            self.assertFalse(first.result()["replayed"])
 
     def test_always_alone(self):
         self.gather(2)

@@ -96,8 +96,9 @@ class _Member:
 
     def decide(self, expected: str) -> dict[str, Any] | None:
         """Returns the result from the batch, raises its refusal, or returns None if the call must continue alone."""
-        if not (result := self.result):
+        if not self.result:
             return None
+        result = self.result.copy()  # The thread of the batch still reads it.
         status = result.pop("status")
         if status < 300 and expected in result:
             return result
@@ -163,7 +164,7 @@ class _Batch:
                 self.send()
         except (OncedError, OSError, http.client.HTTPException) as error:
             self.node.alone_until = time.monotonic() + _ALONE_TIME
-            self.leader.client.log.warning("a batch failed; sending its calls one by one: %s: %s", self.node.url, error)
+            self.leader.client.log.warning("a batch failed; sending its calls one by one: %s/v1/batch: %s", self.node.url, error)
         finally:
             self.running.release()
             for member in sorted(self.members.values(), key=_Member.is_done, reverse=True):
