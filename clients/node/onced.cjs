@@ -968,7 +968,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
 /** @typedef {{ cluster: string, members: Member[], size: number, began: number }} Batch */
 /** @typedef {{ open?: Batch, sent?: Promise<unknown> }} Lane has the batch that gathers calls, and the last one in flight */
 
-const gatherTime = 5 // for which a batch waits for the one before it
+const gatherTime = 5 // for which a batch waits for the one before it, and then for more calls
 const batchTimeout = 500 // A replay must not wait long for neighbors that need a majority.
 const batchPause = 5000 // for which all calls are sent alone after a batch has failed
 const minBatchedTimeout = 2000 // A call with a shorter timeout or lease cannot afford a batch that fails.
@@ -1033,12 +1033,18 @@ class Batches {
   }
 
   /**
-   * Sends a batch at the end of a turn of the event loop. It never waits for a single call, which can be waiting for a key.
+   * Sends a batch after a turn of the event loop in which no call has joined it.
+   * It never waits for a single call, which can be waiting for a key.
    * @type {(lane: Lane, batch: Batch) => Promise<void>}
    */
   async #gather(lane, batch) {
     if (lane.sent) await within(gatherTime, lane.sent)
-    await scheduler.yield() // Fake timers replace setImmediate, but not this function.
+    const end = performance.now() + gatherTime
+    let size
+    do { // A server accepts only one connection in each turn.
+      size = batch.members.length
+      await scheduler.yield() // Fake timers replace setImmediate, but not this function.
+    } while (batch.members.length > size && performance.now() < end)
     if (lane.open === batch) lane.open = undefined
     const sent = lane.sent = this.#exchange(batch)
     const shares = await sent
@@ -1058,7 +1064,7 @@ class Batches {
     const isValid = isComplete && members.every(({ key }, i) => results[i] && (results[i].key ?? key) === key) // A replay has no key.
     if (isValid) return results.map(json => ({ json }))
     this.#pausedUntil = performance.now() + batchPause
-    this.warn(`onced: a batch failed; sending its calls one by one: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    this.warn(`onced: a batch failed; sending its calls one by one: /v1/batch: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
     return members.map(() => ({ uncertain: !unsent }))
   }
 }
@@ -7789,4 +7795,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.94adb1d9a7f68b2b')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.adc3d81d28cebf64')] ??= module.exports

@@ -11,7 +11,7 @@ const { once } = require('node:events')
 const http = require('node:http')
 const { text } = require('node:stream/consumers')
 const { after, before, describe, it } = require('node:test')
-const { setTimeout: realTimer } = require('node:timers/promises')
+const { scheduler, setTimeout: realTimer } = require('node:timers/promises')
 const { Client } = require('../onced.cjs')
 const { deferred, finalState, listen, readState, send, startNode } = require('./helper.cjs')
 
@@ -117,6 +117,18 @@ describe('batches', { timeout: 120_000 }, () => {
     ].map(codeOf))
     const batches = proxy.batches.slice(1).map(batch => batch.map(({ key }) => key))
     assert.deepEqual(batches.sort(), [held.slice(0, 2), keys.slice(0, 2)].sort())
+  })
+
+  it('gathers calls over several turns of the event loop', async t => {
+    const { client, proxy, together } = await setUp(t)
+    let turn = Promise.resolve()
+    const inNextTurn = key => {
+      const previous = turn
+      turn = previous.then(() => scheduler.yield())
+      return previous.then(() => client.reserve(key))
+    }
+    await together(() => newKeys(4).map(inNextTurn))
+    assert.deepEqual(proxy.batches.map(batch => batch.length), [4])
   })
 
   it('limits the number of calls and the size', async t => {
