@@ -105,6 +105,10 @@ type Problem struct {
 	Retry      Advice        // replaces the advice of the code; "" = no change
 	RetryAfter time.Duration // when to send the request again; 0 = unspecified
 	Record     *Record       // the record that caused the problem, without its response; can be nil
+
+	// Refused is set with CodeUnavailable if onced has turned a new key away without trying to reserve it (spec §3.8). It is
+	// "overload", "disk", or "no_leader". Later releases can add reasons.
+	Refused string
 }
 
 // Problemf returns a Problem with a formatted detail.

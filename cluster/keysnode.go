@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/intake"
 )
 
 // keyCalls lets Node embed keys.Calls without an exported field.
@@ -38,7 +39,7 @@ func (h keysNode) Submit(ctx context.Context, c *command.Command, source propose
 	case h.n.Err() != nil:
 		err = errors.New("this node has stopped")
 	case gaveUp != nil && errors.Is(err, propose.ErrNoLeader):
-		err = errors.New("no leader is known; a majority of the nodes may be down or unreachable")
+		err = errors.New(noLeaderDetail)
 	case unknown:
 		err = errors.New("the connection to the leader was lost during the call")
 	}
@@ -79,6 +80,15 @@ func (h keysNode) AwaitLevel(ctx context.Context, level uint32, feature string) 
 }
 
 func (h keysNode) Ready() error { return h.n.Ready() }
+
+func (h keysNode) CheckIntake() error {
+	if since := h.n.leaderless.Load(); since != nil && time.Since(*since) >= h.n.cfg.RequestTimeout {
+		return intake.Refusal(intake.NoLeader, noLeaderDetail)
+	}
+	return nil
+}
+
+const noLeaderDetail = "no leader is known; a majority of the nodes may be down or unreachable"
 
 // returnGrace is how long after its start a node looks for a leader before it replays without one.
 const returnGrace = 5 * time.Second

@@ -214,6 +214,11 @@ func (n *Node) updateLeader(r *raft.Raft) {
 		// from the others for so long that they have held an election.
 		l = propose.Leader{Elsewhere: !n.led.IsZero() && time.Since(n.led) > n.cfg.ElectionTimeout/2}
 	}
+	if l.Name == "" {
+		n.leaderless.CompareAndSwap(nil, new(time.Now()))
+	} else {
+		n.leaderless.Store(nil)
+	}
 	n.leader.Set(l)
 	n.recordElection(l)
 }

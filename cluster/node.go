@@ -73,6 +73,7 @@ type Node struct {
 	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster
 	elected       watchable.Value[bool]           // Raft's last leadership notification
 	leader        watchable.Value[propose.Leader] // the leader that serves, as this node knows it
+	leaderless    atomic.Pointer[time.Time]       // since when no leader is known; nil with one
 	servingTerm   atomic.Uint64                   // the term in which this node serves as the leader, or 0
 	leaderUpdate  sync.Mutex                      // held while leader is updated
 	elections     elections                       // protected by leaderUpdate

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 )
 
 // Config contains the limits of each tenant. 0 means no limit.
@@ -68,8 +69,7 @@ type limitedKeeper struct {
 
 // Reserve implements onced.Keeper. It can also return rate_limited and quota_exceeded.
 func (l *limitedKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	// A step, an answer, or a resume belongs to a request that was admitted.
-	if r.Step == nil && (r.Pays == nil || r.Pays.Answer.Token == 0) && (r.Operation == nil || r.Operation.Resume == 0) {
+	if !intake.Continues(r) {
 		if err := l.limits.Admit(r.Tenant); err != nil {
 			return onced.ReserveResult{}, err
 		}

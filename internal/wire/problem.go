@@ -23,6 +23,7 @@ type problemBody struct {
 	Code           string      `json:"code"`
 	Retry          string      `json:"retry"`
 	RetryAfter     int         `json:"retry_after,omitzero"`
+	Refused        string      `json:"refused,omitzero"`
 	OriginalStatus int         `json:"original_status,omitzero"`
 	Record         *recordBody `json:"record,omitzero"`
 	Cluster        *Identity   `json:"cluster,omitzero"`
@@ -49,6 +50,7 @@ func EncodeProblem(p *onced.Problem, form ProblemForm) []byte {
 		Code:           cmp.Or(form.Code, string(info.Code)),
 		Retry:          string(p.Advice()),
 		RetryAfter:     p.RetryAfterSeconds(),
+		Refused:        p.Refused,
 		OriginalStatus: form.OriginalStatus,
 		Cluster:        form.Cluster,
 	}
@@ -67,7 +69,7 @@ func DecodeProblem(data []byte, status int) *onced.Problem {
 	if err := decodeResponse(data, &b); err != nil {
 		return onced.Problemf(onced.CodeUnavailable, "status %d without a valid error: %v", status, err)
 	}
-	p := &onced.Problem{Code: onced.Code(b.Code), Detail: b.Detail}
+	p := &onced.Problem{Code: onced.Code(b.Code), Detail: b.Detail, Refused: b.Refused}
 	if p.Code.Info().Code != p.Code {
 		return onced.Problemf(onced.CodeUnavailable, "status %d with the unknown code %.60q: %s", status, b.Code, b.Detail)
 	}

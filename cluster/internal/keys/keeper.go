@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/intake"
 )
 
 var _ onced.Keeper = (*Calls)(nil)
@@ -63,6 +64,11 @@ func (k *Calls) awaited(r onced.ReserveRequest, err error) *onced.Record {
 func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	if result, ok, err := k.replay(r); ok && !k.node.IsReturning(ctx) || err != nil {
 		return result, err
+	}
+	if row, _ := k.table.Row(r.ID); row.StateAt(k.table.Meta().Clock) == onced.StateAbsent && !intake.Continues(r) && r.Scope != onced.InternalScope {
+		if err := k.node.CheckIntake(); err != nil {
+			return onced.ReserveResult{}, err
+		}
 	}
 	if r.Operation != nil || r.Pays != nil && r.Step != nil {
 		if err := k.awaitNamedLevel(ctx); err != nil {
