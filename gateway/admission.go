@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -21,27 +20,9 @@ type routeLimits struct {
 	breaker   breaker.Breaker
 }
 
-// limiter limits a route's concurrent requests to the upstream. The limit can change at any time.
-type limiter struct{ used, limit atomic.Int64 }
-
-// acquire takes a slot. It returns false if no slot is free.
-func (l *limiter) acquire() bool {
-	if l.used.Add(1) > l.limit.Load() {
-		l.used.Add(-1)
-		return false
-	}
-	return true
-}
-
-// release frees a slot that acquire has taken.
-func (l *limiter) release() { l.used.Add(-1) }
-
-// busy reports whether more than half of the slots are in use.
-func (l *limiter) busy() bool { return 2*l.used.Load() > l.limit.Load() }
-
 // enter takes one of the route's slots. It returns false if no slot is free.
-func (g *Gateway) enter(cfg *activeConfig, p *routes.Policy) bool {
-	if !cfg.limiters[p.Match].acquire() {
+func (g *Gateway) enter(cfg *activeConfig, p *routes.Policy, account string) bool {
+	if !cfg.limiters[p.Match].acquire(account) {
 		return false
 	}
 	g.Meter.InFlight(p.Match, 1)
@@ -49,8 +30,8 @@ func (g *Gateway) enter(cfg *activeConfig, p *routes.Policy) bool {
 }
 
 // leave frees a slot that enter has taken.
-func (g *Gateway) leave(cfg *activeConfig, p *routes.Policy) {
-	cfg.limiters[p.Match].release()
+func (g *Gateway) leave(cfg *activeConfig, p *routes.Policy, account string) {
+	cfg.limiters[p.Match].release(account)
 	g.Meter.InFlight(p.Match, -1)
 }
 
@@ -64,7 +45,7 @@ func (o *operation) leave() {
 func (o *operation) freeSlot() {
 	if o.admitted {
 		o.admitted = false
-		o.g.leave(o.cfg, o.policy)
+		o.g.leave(o.cfg, o.policy, o.id.Tenant)
 	}
 }
 
@@ -83,7 +64,7 @@ func (o *operation) round(left time.Duration) admission.Result {
 	if err := o.passBreaker(); err != nil {
 		return admission.Result{Err: err}
 	}
-	o.admitted = o.g.enter(o.cfg, o.policy)
+	o.admitted = o.g.enter(o.cfg, o.policy, o.id.Tenant)
 	if !o.admitted {
 		o.leave()
 		return admission.Result{NoSlot: true}

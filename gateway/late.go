@@ -32,14 +32,14 @@ func (o *operation) awaitResponse(ctx context.Context, out *http.Request, timeou
 	}
 
 	listeners := &o.cfg.limiters[o.policy.Match].listeners
-	if !sent.Load() || o.g.closing.Err() != nil || !listeners.acquire() {
+	if !sent.Load() || o.g.closing.Err() != nil || !listeners.acquire("") {
 		timeout.cancel(errTimeout)
 		o.conclude(ctx, <-arrived, timeout)
 		return
 	}
 	o.freeSlot() // After a hang, listeners must not keep new keys from a service that is back.
 	o.continueAlone(func(late *operation) {
-		defer listeners.release()
+		defer listeners.release("")
 		stop := context.AfterFunc(o.g.closing, func() { timeout.cancel(errTimeout) })
 		defer stop()
 		late.conclude(ctx, <-arrived, timeout)

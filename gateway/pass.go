@@ -35,11 +35,11 @@ func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig
 		g.noteUnmatched(r, cfg)
 	} else {
 		g.noteUnprotected(cfg, match.Policy)
-		if !g.enter(cfg, match.Policy) {
+		if !g.enter(cfg, match.Policy, "") {
 			g.refuse(w, r, cfg, match, g.overloaded(match.Policy))
 			return
 		}
-		defer g.leave(cfg, match.Policy)
+		defer g.leave(cfg, match.Policy, "")
 	}
 	g.forward(w, r, cfg, cfg.proxy)
 }

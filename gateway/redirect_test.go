@@ -213,7 +213,7 @@ func TestRedirectOnBusyRoute(t *testing.T) {
 	up := redirecting(t, "308 Permanent Redirect", map[string]string{"/charge": "/charge/"})
 	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1"})
 	gw.follow("/charge", "k", "x")
-	gw.g.config.Load().limiters["POST /charge"].acquire()
+	gw.g.config.Load().limiters["POST /charge"].acquire("")
 	gw.send(charge("k", "x")).expect(t, 308, "").replayed(t, "true")
 	gw.send(charge("k", "y")).expect(t, 409, onced.CodeConflict)
 }

@@ -71,6 +71,7 @@ func (g *Gateway) activate(cfg *activeConfig) {
 			l = old.limiters[p.Match]
 		}
 		l.limit.Store(p.MaxConcurrent)
+		l.fair.Store(p.SharesSlots)
 		l.listeners.limit.Store(p.MaxConcurrent)
 		cfg.limiters[p.Match] = l
 	}

@@ -55,6 +55,7 @@ type Policy struct {
 	MaxRequest       int64
 	MaxResponse      int64
 	MaxConcurrent    int64
+	SharesSlots      bool // MaxConcurrent is the default, which an account without a running request may exceed
 	IgnoresBody      bool // the fingerprint does not include the body, or only some of its fields
 	HasBreaker       bool
 	ReuseConnections bool
@@ -162,6 +163,7 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	}
 	p.MaxConcurrent, err = r.MaxConcurrent.parse(concurrent, maxConcurrent)
 	c.check("max_concurrent", err)
+	p.SharesSlots = r.MaxConcurrent == ""
 	if c.err != nil {
 		return nil, c.err
 	}
