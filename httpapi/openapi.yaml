@@ -1289,6 +1289,7 @@ components:
         code: {$ref: '#/components/schemas/Code', description: Identifies the error for programs.}
         retry: {type: string, x-extensible-enum: [fix, same_key, stop], description: 'The retry advice: `fix` the request, send it again with the `same_key`, or `stop`.'}
         retry_after: {type: integer, format: int64, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The `Retry-After` header has the same value.'}
+        refused: {type: string, x-extensible-enum: [overload, disk, no_leader], description: 'Why the node turned a new key away. This request has changed nothing.'}
         record: {$ref: '#/components/schemas/Record', description: 'The record that caused the error, without its response. A gateway never shows it to clients.'}
         cluster: {$ref: '#/components/schemas/ProblemCluster'}
     ProblemCluster:
@@ -1924,6 +1925,7 @@ components:
         code: {$ref: '#/components/schemas/Code'}
         retry: {type: string}
         retry_after: {type: integer, format: int64}
+        refused: {type: string}
         record: {$ref: '#/components/schemas/Record'}
         cluster: {$ref: '#/components/schemas/ProblemCluster'}
     CallStatus:

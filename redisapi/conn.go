@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 )
 
 // maxReplyBytes is the size from which replies are sent before the batch is finished.
@@ -51,6 +52,7 @@ type batch struct {
 }
 
 type batched struct {
+	refusal    error // of a write that was taken out of the batch
 	command    *command
 	count      int // of its writes or keys
 	writeReply writeReply
@@ -216,7 +218,7 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 		if marker, ok := c.server.markers.Find(w.Data); ok {
 			w.LeaseMs = marker.Lease.Milliseconds()
 		}
-		if c.server.Admit != nil && startsOperation(w) {
+		if c.server.Admit != nil && intake.Locks(*w) {
 			if err := c.server.Admit(c.tenant); err != nil {
 				return replyError("TRYAGAIN " + onced.AsProblem(err).Detail)
 			}
@@ -231,12 +233,6 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 		c.run()
 	}
 	return nil
-}
-
-// startsOperation reports whether a write takes a key only if it is free, like a reserve. Any other write may come from
-// an operation that is already running (spec §3.8).
-func startsOperation(w *onced.ValueWrite) bool {
-	return w.Action == onced.SetValue && w.If&onced.IfAbsent != 0
 }
 
 // read adds a command to the batch.
@@ -266,9 +262,7 @@ func (c *conn) run() {
 	var read onced.ReadValuesResult
 	var err error
 	if len(c.writes) > 0 {
-		results, err = c.server.Values.WriteValues(c.server.ctx, onced.WriteValuesRequest{
-			Tenant: c.tenant, Scope: c.database, Writes: c.writes, MaxKeys: c.server.MaxKeys,
-		})
+		results, err = c.writeValues()
 	} else {
 		read, err = c.server.Values.ReadValues(c.server.ctx, onced.ReadValuesRequest{
 			Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData,
@@ -281,6 +275,8 @@ func (c *conn) run() {
 		switch n := command.count; {
 		case c.err != nil:
 			return
+		case command.refusal != nil:
+			failure = c.failure(command.refusal)
 		case err != nil:
 		case command.readReply != nil && slices.ContainsFunc(read.Values[:n], isErased):
 			failure, read.Values = erasedReply, read.Values[n:]

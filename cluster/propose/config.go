@@ -72,7 +72,7 @@ type Config struct {
 	MaxBatch       int           // the number of commands in an entry or frame; defaults to 2,000
 	MaxBatchBytes  int           // the size of an entry or frame with several commands; defaults to 1 MiB
 	MaxReplyBytes  int           // the size of the reply to a frame; defaults to 4 MiB
-	ReserveLimit   QueueLimit    // for reserves, imports, and writes of Redis clients; defaults to 16,384 commands and 32 MiB
+	ReserveLimit   QueueLimit    // for imports, locks of Redis clients, and reserves other than steps and resumes; defaults to 16,384 commands and 32 MiB
 	HolderLimit    QueueLimit    // for all other commands; defaults to 65,536 commands and 256 MiB
 	RequestTimeout time.Duration // the longest deadline of a command; defaults to 10 s
 	Counters       *Counters

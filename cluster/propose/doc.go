@@ -23,8 +23,8 @@
 // that of two entries.
 //
 // A leader accepts a frame only in the term that the frame was sent in, and never forwards its
-// commands again. An expire command is the only one of its entry. Reserves and the writes of Redis
-// clients have their own limit in the queue, so that a flood of them never causes a holder's command to
+// commands again. An expire command is the only one of its entry. Commands that may begin new
+// work have their own limit in the queue, so that a flood of them never causes a holder's command to
 // be refused.
 //
 // # Deadlines

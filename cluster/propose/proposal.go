@@ -2,12 +2,14 @@ package propose
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 )
 
@@ -23,7 +25,7 @@ type Result struct {
 type proposal struct {
 	group     *group
 	encoded   []byte    // the encoded command, which includes not_after only if it came in a frame
-	isReserve bool      // counts against ReserveLimit; also set for writes of Redis clients
+	isReserve bool      // counts against ReserveLimit
 	exclusive bool      // must be the only command of its entry
 	deadline  time.Time // on this node's clock; not set if the command came in a frame
 	notAfter  int64     // in cluster time; only set if the command came in a frame
@@ -96,10 +98,17 @@ func newProposal(cmd *command.Command, deadline time.Time) (*proposal, error) {
 }
 
 func (p *proposal) classify(cmd *command.Command) {
-	switch cmd.Kind.(type) {
-	case *command.Command_Reserve, *command.Command_WriteValues, *command.Command_Import:
-		p.isReserve = true
-	case *command.Command_Expire:
-		p.exclusive = true
+	p.isReserve = mayBeginWork(cmd)
+	p.exclusive = cmd.GetExpire() != nil
+}
+
+// mayBeginWork reports whether cmd has nothing that shows it to be a part of a running operation.
+func mayBeginWork(cmd *command.Command) bool {
+	if r := cmd.GetReserve(); r != nil {
+		return r.Step == nil && r.Operation.GetResume() == 0
 	}
+	if v := cmd.GetWriteValues(); v != nil {
+		return !slices.ContainsFunc(v.Writes, func(w *command.ValueWrite) bool { return w.Conditions&uint32(onced.IfAbsent) == 0 })
+	}
+	return cmd.GetImport() != nil
 }

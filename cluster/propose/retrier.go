@@ -75,7 +75,7 @@ const (
 )
 
 // Submit proposes cmd until it has a result or ctx ends. It gives up earlier if the leader is
-// elsewhere, and if the queue is full and cmd is a reserve. The caller must not modify cmd
+// elsewhere, and if the queue is full and cmd reserves new work. The caller must not modify cmd
 // afterwards. The error is a *GaveUpError or ErrBadCommand.
 //
 // If a reserve with a generated owner is not granted, that owner never keeps a reservation. If a
@@ -114,7 +114,7 @@ func (r *Retrier) repeat(ctx context.Context, cmd *command.Command) (result Resu
 			return result, unknown, nil
 		case !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNotApplied):
 			return Result{}, unknown, err
-		case errors.Is(err, ErrOverloaded) && cmd.GetReserve() != nil, errors.Is(err, ErrClosed), leader.Elsewhere:
+		case errors.Is(err, ErrOverloaded) && cmd.GetReserve() != nil && mayBeginWork(cmd), errors.Is(err, ErrClosed), leader.Elsewhere:
 			return Result{}, unknown, r.gaveUp(unknown, err, nil)
 		}
 		if !pause(ctx, backoff, changed) {

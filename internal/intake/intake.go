@@ -5,9 +5,11 @@
 package intake
 
 import (
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/notes"
 )
 
 // The values of onced.Problem.Refused.
@@ -27,4 +29,19 @@ func Continues(r onced.ReserveRequest) bool {
 	return r.Step != nil ||
 		r.Pays != nil && r.Pays.Answer.Token != 0 ||
 		r.Operation != nil && r.Operation.Resume != 0
+}
+
+// Begins reports whether r begins new work if its key has no record. onced's own records belong to a running operation, except
+// for the lock that a payment without a key takes first.
+func Begins(r onced.ReserveRequest) bool {
+	if r.Scope == onced.InternalScope {
+		return strings.HasPrefix(string(r.Key), notes.Keyless+".")
+	}
+	return !Continues(r)
+}
+
+// Locks reports whether a write takes a key only if it is free, like a reserve. Any other write may come from an operation
+// that is already running, even if its key is new: many applications store the result beside the lock.
+func Locks(w onced.ValueWrite) bool {
+	return w.Action == onced.SetValue && w.If&onced.IfAbsent != 0
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/store"
 )
 
@@ -59,6 +60,9 @@ type Config struct {
 	Findings *findings.Board
 	Log      *slog.Logger
 
+	Gate       *intake.Gate
+	Overloaded *atomic.Uint64 // counts the refusals of Gate
+
 	Wall           func() int64  // returns this node's clock, in milliseconds
 	LeaseTolerance time.Duration // the time within which the end of a lease reaches the log
 	// CheckResult returns an error if ResolveMarker must not replace a marker with a result.
@@ -76,6 +80,9 @@ type Calls struct {
 	replays  *ReplayCounter
 	log      *slog.Logger
 
+	gate       *intake.Gate
+	overloaded *atomic.Uint64
+
 	wall           func() int64
 	leaseTolerance time.Duration
 	checkResult    func(key string, marker, result []byte, now time.Time) error
@@ -92,6 +99,7 @@ type Calls struct {
 func New(ctx context.Context, cfg Config) Calls {
 	return Calls{
 		ctx: ctx, node: cfg.Node, table: cfg.Table, watchers: cfg.Watchers, replays: cfg.Replays, log: cfg.Log,
+		gate: cfg.Gate, overloaded: cfg.Overloaded,
 		wall: cfg.Wall, leaseTolerance: cfg.LeaseTolerance, checkResult: cfg.CheckResult,
 		lanes: newLanes(fsm.Lanes), largeLanes: newLanes(1), oldGateways: oldGateways{findings: cfg.Findings},
 	}

@@ -62,13 +62,13 @@ func (k *Calls) awaited(r onced.ReserveRequest, err error) *onced.Record {
 
 // reserveOnce replays the response from this node's table, or proposes the reserve.
 func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if result, ok, err := k.replay(r); ok && !k.node.IsReturning(ctx) || err != nil {
-		return result, err
+	row, err := k.table.Row(r.ID)
+	if err != nil {
+		k.node.Fail(err)
+		return onced.ReserveResult{}, Unavailable(err)
 	}
-	if row, _ := k.table.Row(r.ID); row.StateAt(k.table.Meta().Clock) == onced.StateAbsent && !intake.Continues(r) && r.Scope != onced.InternalScope {
-		if err := k.node.CheckIntake(); err != nil {
-			return onced.ReserveResult{}, err
-		}
+	if result, ok, err := k.replay(r, row); ok && !k.node.IsReturning(ctx) || err != nil {
+		return result, err
 	}
 	if r.Operation != nil || r.Pays != nil && r.Step != nil {
 		if err := k.awaitNamedLevel(ctx); err != nil {
@@ -94,7 +94,8 @@ func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.
 	if r.Owner == "" {
 		r.Owner, source = rand.Text()+r.OwnerSuffix, propose.GeneratedOwner
 	}
-	result, err := k.submit(ctx, fsm.ReserveCommand(r), source)
+	isNew := intake.Begins(r) && row.StateAt(k.table.Meta().Clock) == onced.StateAbsent
+	result, _, err := k.admit(ctx, fsm.ReserveCommand(r), source, isNew)
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
@@ -110,17 +111,9 @@ func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.
 // replay returns the response of a completed record in this node's table, until the table's clock
 // or this node's clock says that its retention is over (spec §3.4). The first retry of an imported record
 // uses the log, because it sets the fingerprint. So does a step, which only the current attempt of its operation may get.
-func (k *Calls) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok bool, err error) {
-	if r.Step != nil {
-		return onced.ReserveResult{}, false, nil
-	}
-	row, err := k.table.Row(r.ID)
-	if err != nil {
-		k.node.Fail(err)
-		return onced.ReserveResult{}, false, Unavailable(err)
-	}
+func (k *Calls) replay(r onced.ReserveRequest, row *fsm.Row) (result onced.ReserveResult, ok bool, err error) {
 	now := k.table.Meta().Clock
-	if row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint ||
+	if r.Step != nil || row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint ||
 		row.Extra != nil && (row.Extra.Subject.Contradicts(r.Subject) || row.Extra.Standing.OrderPaid) ||
 		row.StateAt(max(now, k.wall())) != onced.StateCompleted {
 		return onced.ReserveResult{}, false, nil

@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -19,7 +20,7 @@ func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impo
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
-	if err := k.node.RequireLevel(fsm.ImportLevel, "an import"); err != nil {
+	if err := cmp.Or(k.node.CheckIntake(), k.node.RequireLevel(fsm.ImportLevel, "an import")); err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject != nil || i.Declined || i.Allowed }) {

@@ -17,6 +17,7 @@ import (
 var _ onced.Values = (*Calls)(nil)
 
 // WriteValues implements onced.Values.
+// If it refuses a new key, it applies none of the writes.
 func (k *Calls) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
 	return k.writeValues(ctx, r, nil)
 }
@@ -35,7 +36,7 @@ func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, dec
 	lane.sequence++
 	c := fsm.WriteValuesCommand(r, lane.session, lane.number, lane.sequence)
 	c.Decision = decision
-	result, unknown, err := k.node.Submit(ctx, c, propose.CallerOwner)
+	result, unknown, err := k.admit(ctx, c, propose.CallerOwner, k.locksNewKey(r))
 	if unknown {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "%v", err)
 	}

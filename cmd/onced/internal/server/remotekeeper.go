@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 )
 
 // remoteKeeper is the remote cluster of a standalone gateway. It hides problems between the gateway and the cluster,
@@ -54,6 +55,10 @@ func (k *remoteKeeper) hide(ctx context.Context, err error) error {
 		k.logSometimes(slog.LevelError, credentialsRefused, err)
 		return &onced.Problem{Code: onced.CodeUnavailable, Detail: "the cluster refuses this gateway's token", RetryAfter: time.Second}
 	case onced.CodeUnavailable:
+		if reason := onced.AsProblem(err).Refused; reason != "" {
+			k.logSometimes(slog.LevelWarn, "new keys are refused", err)
+			return intake.Refusal(reason, "the cluster cannot take this request at the moment")
+		}
 		if ctx.Err() != context.Canceled { // A renewal is canceled when its operation ends.
 			k.logSometimes(slog.LevelWarn, "the cluster did not decide in time", err)
 		}

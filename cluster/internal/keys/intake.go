@@ -1,0 +1,47 @@
+package keys
+
+import (
+	"context"
+	"slices"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/intake"
+)
+
+// This file turns new keys away (spec §3.8). It judges by this node's table, which can lag. Then a key is refused whose
+// caller has not received a reservation yet, and that is as safe as any other failed reserve.
+
+// admit is like Node.Submit, but can refuse the command of a new key.
+func (k *Calls) admit(
+	ctx context.Context, c *command.Command, source propose.OwnerSource, isNew bool,
+) (result fsm.Result, unknown bool, err error) {
+	if !isNew {
+		return k.node.Submit(ctx, c, source)
+	}
+	if err := k.node.CheckIntake(); err != nil {
+		return result, false, err
+	}
+	passed := k.gate.Pass(func() bool {
+		result, unknown, err = k.node.Submit(ctx, c, source)
+		return err == nil
+	})
+	if !passed {
+		k.overloaded.Add(1)
+		err = intake.Overloaded()
+	}
+	return result, unknown, err
+}
+
+// locksNewKey reports whether one of the writes would take a lock. It leaves an unreadable table to the write.
+func (k *Calls) locksNewKey(r onced.WriteValuesRequest) bool {
+	return slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool {
+		if !intake.Locks(w) {
+			return false
+		}
+		read, err := k.table.ReadValues(onced.ReadValuesRequest{Tenant: r.Tenant, Scope: r.Scope, Keys: []string{w.Key}, NoData: true})
+		return err == nil && read.Values[0] == nil
+	})
+}

@@ -1,0 +1,77 @@
+package cluster_test
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/notes"
+)
+
+func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
+	const timeout = 10 * time.Second
+	inVirtualTime(t, func(c *cluster.Config) { c.RequestTimeout = timeout }, func(c *virtualCluster) {
+		t, leader := c.t, c.leader()
+		n := c.nodes[(leader+1)%3]
+		reserve := func(r onced.ReserveRequest) func() error {
+			return func() error {
+				_, err := n.Reserve(t.Context(), r)
+				return err
+			}
+		}
+		set := func(key string, conditions onced.ValueConditions) func() error {
+			return func() error {
+				writes := []onced.ValueWrite{{Key: key, Action: onced.SetValue, If: conditions}}
+				_, err := n.WriteValues(t.Context(), onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: writes})
+				return err
+			}
+		}
+		running := onced.ReserveRequest{ID: id("running"), Owner: "o", Lease: time.Minute, Steps: true, Timeout: time.Minute}
+		held, err := n.Reserve(t.Context(), running)
+		c.must(err)
+		c.must(set("locked", onced.IfAbsent)())
+		time.Sleep(time.Second) // The follower applies the entries.
+		c.cutOff((leader + 2) % 3)
+		c.cutOff(leader)
+
+		time.Sleep(timeout - time.Second)
+		var waiting sync.WaitGroup
+		await := func(name string, call func() error) {
+			waiting.Go(func() {
+				if err := call(); err != nil {
+					t.Errorf("%s did not wait for the majority: %v", name, err)
+				}
+			})
+		}
+		await("a new key within the timeout", reserve(onced.ReserveRequest{ID: id("early")}))
+
+		time.Sleep(3 * time.Second)
+		for name, call := range map[string]func() error{
+			"a new key":               reserve(onced.ReserveRequest{ID: id("new"), Wait: 30 * time.Second}),
+			"a payment without a key": reserve(onced.ReserveRequest{ID: notes.ID(notes.Keyless, id("new"))}),
+			"a new lock":              set("new", onced.IfAbsent),
+		} {
+			began := time.Now()
+			if err := call(); err == nil || onced.AsProblem(err).Refused != "no_leader" || time.Since(began) > 0 {
+				t.Errorf("%s: got %v after %v, want a refusal at once", name, err, time.Since(began))
+			}
+		}
+		await("a repeated reserve", reserve(running))
+		await("a step", reserve(onced.ReserveRequest{
+			ID:      onced.ID{Tenant: running.Tenant, Scope: onced.StepScope, Key: onced.StepKey(held.StepSeed, "charge")},
+			Step:    &onced.Step{Name: "charge", Key: running.Key, Scope: running.Scope, Token: held.Record.Token},
+			Timeout: time.Second,
+		}))
+		await("a holder's redirect", reserve(onced.ReserveRequest{ID: notes.ID(notes.Redirect, running.ID)}))
+		await("a repeated lock", set("locked", onced.IfAbsent))
+		await("a result beside its lock", set("result", 0))
+		time.Sleep(time.Second)
+
+		c.net.Heal()
+		time.Sleep(2 * time.Second)
+		c.must(reserve(onced.ReserveRequest{ID: id("new")})())
+		waiting.Wait()
+	})
+}

@@ -1,0 +1,32 @@
+package propose
+
+import (
+	"testing"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+)
+
+func TestRunningOperationsUseTheHoldersQueue(t *testing.T) {
+	lock, result := onced.ValueWrite{Action: onced.SetValue, If: onced.IfAbsent}, onced.ValueWrite{Action: onced.SetValue}
+	values := func(writes ...onced.ValueWrite) *command.Command {
+		return fsm.WriteValuesCommand(onced.WriteValuesRequest{Writes: writes}, "s", 0, 1)
+	}
+	for name, c := range map[string]struct {
+		cmd   *command.Command
+		isNew bool
+	}{
+		"a reserve":              {fsm.ReserveCommand(onced.ReserveRequest{}), true},
+		"a named operation":      {fsm.ReserveCommand(onced.ReserveRequest{Operation: &onced.Call{}}), true},
+		"a lock":                 {values(lock), true},
+		"a step":                 {fsm.ReserveCommand(onced.ReserveRequest{Step: &onced.Step{}}), false},
+		"a resume":               {fsm.ReserveCommand(onced.ReserveRequest{Operation: &onced.Call{Resume: 1}}), false},
+		"a result beside a lock": {values(lock, result), false},
+	} {
+		var p proposal
+		if p.classify(c.cmd); p.isReserve != c.isNew {
+			t.Errorf("%s counts against the limit for new work: %t", name, p.isReserve)
+		}
+	}
+}
