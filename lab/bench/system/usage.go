@@ -69,6 +69,19 @@ func UsageOf(pid int) (u Usage, err error) {
 	return u, errors.Join(errs[:]...)
 }
 
+// OwnUsage returns the CPU time and the resident memory of a process without its children. It is cheaper than UsageOf.
+func OwnUsage(pid int) (Usage, error) {
+	fields, err := stat(pid)
+	if err != nil {
+		return Usage{}, err
+	}
+	user, userErr := strconv.Atoi(fields[11])
+	kernel, kernelErr := strconv.Atoi(fields[12])
+	kib, err := procValue(pid, "status", "VmRSS")
+	used := time.Duration(user+kernel) * time.Second / clockTicks
+	return Usage{CPU: used, Resident: kib << 10}, errors.Join(userErr, kernelErr, err)
+}
+
 // procValue returns the number in the line "NAME: NUMBER" of a file in /proc/PID.
 func procValue(pid int, file, name string) (n int64, err error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))

@@ -169,12 +169,21 @@ func (s *setup) start(ctx context.Context, p *nodes.Process, addr string) error 
 
 // ExtractClients writes the Node.js and Python clients of a commit to dir, for Options.Baseline.
 func ExtractClients(ctx context.Context, commit, dir string) error {
+	if err := Extract(ctx, commit, dir, "clients/node", "clients/python/src"); err != nil {
+		return fmt.Errorf("reading the clients of commit %q: %w", commit, err)
+	}
+	return nil
+}
+
+// Extract writes the given paths of a commit to dir, or all files if none are given.
+func Extract(ctx context.Context, commit, dir string, paths ...string) error {
 	var stderr bytes.Buffer
-	git := exec.CommandContext(ctx, "git", "-C", root(), "archive", "--format=zip", "--", commit, "clients/node", "clients/python/src")
+	git := exec.CommandContext(ctx, "git", "-C", root(), "archive", "--format=zip", "--", commit)
+	git.Args = append(git.Args, paths...)
 	git.Stderr = &stderr
 	archive, err := git.Output()
 	if err != nil {
-		return fmt.Errorf("reading the clients of commit %q: %w: %s", commit, err, bytes.TrimSpace(stderr.Bytes()))
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	files, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
 	if err != nil {
