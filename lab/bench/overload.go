@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,6 +95,7 @@ func runOverload(ctx context.Context, args []string) error {
 	if err := c.build(ctx); err != nil {
 		return err
 	}
+	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // each collection scans the stacks of thousands of callers
 	r := &report.Report{}
 	if r.Info, err = describeMachine(c.Dir, 0); err != nil {
 		return err
@@ -107,11 +109,10 @@ func runOverload(ctx context.Context, args []string) error {
 	}
 	for r.Run = range c.runs {
 		for _, entry := range c.entries {
-			err := overload.Compare(ctx, r, entry, c.Options)
 			if ctx.Err() != nil {
-				return ctx.Err()
+				break // the report has what was measured before the interruption
 			}
-			if err != nil {
+			if err := overload.Compare(ctx, r, entry, c.Options); err != nil {
 				r.Failures = append(r.Failures, err.Error())
 			}
 		}

@@ -44,6 +44,7 @@ func (g *generator) closedLoop(ctx context.Context, callers int, d time.Duration
 type outcomes struct {
 	successes, refusals, failures histogram.Histogram
 	unsent                        atomic.Int64
+	lag                           histogram.Histogram // until a caller has taken an arrival
 }
 
 func (o *outcomes) add(latency time.Duration, err error) {
@@ -62,7 +63,6 @@ type openLoop struct {
 	outcomes
 	recent       atomic.Pointer[outcomes] // since the last progress line
 	inTime       atomic.Int64             // successes before the end of the arrivals
-	lag          histogram.Histogram      // from the scheduled arrival until a caller has taken it
 	firstFailure error
 	failed       sync.Once
 
@@ -126,7 +126,9 @@ func (l *openLoop) take(maxCallers int) (inbox chan time.Time, isNew bool) {
 func (l *openLoop) call(ctx context.Context, g *generator, inbox chan time.Time, end time.Time) {
 	c := &caller{addr: g.addr}
 	for due := range inbox {
-		l.lag.Add(time.Since(due))
+		lag := time.Since(due)
+		l.lag.Add(lag)
+		l.recent.Load().lag.Add(lag)
 		err := g.pay(ctx, c)
 		now := time.Now()
 		l.add(now.Sub(due), err)

@@ -79,11 +79,12 @@ func (l *openLoop) printProgress(w io.Writer, stop <-chan struct{}) {
 		case <-seconds:
 		}
 		o := l.recent.Swap(&outcomes{})
-		fmt.Fprintf(w, "%5.1fs %6d successes (p50 %4.0f ms) %6d refusals (p50 %4.0f ms) %4d failures %6d unsent %5d open\n",
+		fmt.Fprintf(w, "%5.1fs %6d successes (p50 %4.0f ms) %6d refusals (p50 %4.0f ms) "+
+			"%4d failures %6d unsent %5d open, lag %.0f ms\n",
 			time.Since(start).Seconds(),
 			o.successes.Count(), milliseconds(&o.successes, 0.5),
 			o.refusals.Count(), milliseconds(&o.refusals, 0.5),
-			o.failures.Count(), o.unsent.Load(), l.open())
+			o.failures.Count(), o.unsent.Load(), l.open(), milliseconds(&o.lag, 0.5))
 	}
 }
 
