@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -56,7 +57,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		began := time.Now()
 		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), k.remainingWait(), k.check(i))
-		if f == nil || f.final {
+		if f == nil || f.final && !k.outlasts(ctx, f.problem) {
 			c.respondedAt[i].Store(time.Now().UnixNano())
 			if role == wire.RoleFollower {
 				c.findLeader(i)
@@ -66,7 +67,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 			}
 			return k.uncertain || f.earlier, f.problem
 		}
-		k.uncertain = k.uncertain || !f.unsent
+		k.uncertain = k.uncertain || f.earlier || !f.unsent && !f.final
 		r.op = "" // Later tries are sent alone, so that a batch that always fails cannot make the call fail.
 		changed := false
 		if f.refusal != nil {
@@ -85,6 +86,11 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 	}
 	return k.uncertain, k.unavailable(ctx)
+}
+
+// outlasts reports whether the call goes on although a node has turned its key away.
+func (k *call) outlasts(ctx context.Context, p *onced.Problem) bool {
+	return p.Refused == intake.NoLeader || p.Refused != "" && isNested(ctx)
 }
 
 // next returns the node for the next try, and how long to wait before it. It returns -1 if no node has any tries left.

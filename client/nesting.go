@@ -52,6 +52,9 @@ func stackDepth() (depth int) {
 	return depth
 }
 
+// isNested reports whether the caller is inside protected code.
+func isNested(ctx context.Context) bool { return contextDepth(ctx)+stackDepth() > 0 }
+
 // markInnerStep is like markInner, but leaves the error of a step unchanged for its own operation.
 func markInnerStep(ctx context.Context, err error) error {
 	if err == nil {
@@ -68,7 +71,7 @@ func markInnerStep(ctx context.Context, err error) error {
 func markInner(ctx context.Context, err error) error {
 	p, isProblem := errors.AsType[*onced.Problem](err)
 	speaks := isProblem || errors.Is(err, ErrNotExecuted) || errors.Is(err, ErrNotFound)
-	if !speaks || contextDepth(ctx)+stackDepth() == 0 {
+	if !speaks || !isNested(ctx) {
 		return err
 	}
 	if isProblem && p.Code.IsGuard() {

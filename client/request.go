@@ -203,7 +203,7 @@ func decodeFailure(node string, response wire.Result, h http.Header) *failure {
 	if p.RetryAfter == 0 {
 		p.RetryAfter = retryAfter(h, time.Hour)
 	}
-	if p.Code != onced.CodeUnavailable || p.Advice() == onced.RetryStop {
+	if p.Code != onced.CodeUnavailable || p.Advice() == onced.RetryStop || p.Refused != "" {
 		return &failure{problem: p, final: true, status: response.Status}
 	}
 	// A 4xx problem with an unknown code is a refusal by a newer release. Any other 4xx response
