@@ -39,6 +39,9 @@ type caller struct {
 	reader     *bufio.Reader
 	head, body []byte
 	response   fasthttp.Response
+
+	refused   int // members of the last batch
+	refusedAt time.Time
 }
 
 // operation makes payment i. It returns errRefused if onced has turned the payment away.
@@ -100,22 +103,40 @@ func (s *service) throughGateway(ctx context.Context, c *caller, i int) error {
 func (s *service) throughAPI(ctx context.Context, c *caller, i int) error {
 	key := s.data.Key(i)
 	c.setAPIHead(key, "/reserve", i)
-	c.body = s.data.Append(append(c.body[:0], `{"fingerprint":"`...), load.Fingerprint, i)
-	c.body = s.data.Append(append(c.body, `","owner":"`...), load.Owner, i)
-	c.body = append(c.body, `"}`...)
+	c.body = s.appendReserve(append(c.body[:0], '{'), i)
 	if err := c.send(ctx, fasthttp.StatusCreated); err != nil {
 		return err
 	}
 	s.count(i)
 
-	_, token, _ := bytes.Cut(c.response.Body(), []byte(`"token":`))
-	token = token[:max(bytes.IndexAny(token, ",}"), 0)]
 	c.setAPIHead(key, "/complete", i)
-	c.body = append(append(c.body[:0], `{"token":`...), token...)
-	c.body = append(c.body, `,"response":{"status":201,"headers":[["Content-Type","application/json"]],"body":"`...)
-	c.body = append(s.data.Append(c.body, escapedCharge, i), `"}}`...)
+	c.body = s.appendComplete(append(c.body[:0], '{'), c.response.Body(), i)
+	return c.complete(ctx)
+}
+
+// appendReserve appends the members of a reserve, and the end of their object.
+func (s *service) appendReserve(b []byte, i int) []byte {
+	b = s.data.Append(append(b, `"fingerprint":"`...), load.Fingerprint, i)
+	b = s.data.Append(append(b, `","owner":"`...), load.Owner, i)
+	return append(b, `"}`...)
+}
+
+// appendComplete does the same for the complete that follows a reservation.
+func (s *service) appendComplete(b, reservation []byte, i int) []byte {
+	_, token, _ := bytes.Cut(reservation, []byte(`"token":`))
+	token = token[:max(bytes.IndexAny(token, ",}"), 0)]
+	b = append(append(b, `"token":`...), token...)
+	b = append(b, `,"response":{"status":201,"headers":[["Content-Type","application/json"]],"body":"`...)
+	return append(s.data.Append(b, escapedCharge, i), `"}}`...)
+}
+
+// complete repeats the request of a holder until it is decided.
+func (c *caller) complete(ctx context.Context) error {
 	for {
 		err := c.send(ctx, fasthttp.StatusOK)
+		if err == nil && bytes.Contains(c.response.Body(), []byte(`"unavailable"`)) { // in a batch
+			err = errRefused
+		}
 		temporary := errors.Is(err, errRefused) || c.conn == nil
 		if err == nil || !temporary {
 			return err

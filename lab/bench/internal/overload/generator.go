@@ -20,17 +20,25 @@ const (
 type generator struct {
 	addr    string
 	operate operation
+	size    int          // payments in an operation
 	used    atomic.Int64 // number of keys
+	paid    atomic.Int64
 }
 
 func (g *generator) pay(ctx context.Context, c *caller) error {
-	return g.operate(ctx, c, int(g.used.Add(1)))
+	c.refused = 0
+	err := g.operate(ctx, c, int(g.used.Add(int64(g.size))))
+	if err == nil {
+		g.paid.Add(int64(g.size - c.refused))
+	}
+	return err
 }
 
 // closedLoop lets each caller start its next payment when the last one has ended.
 func (g *generator) closedLoop(ctx context.Context, callers int, d time.Duration) load.Result {
 	ctx, cancel := context.WithTimeout(ctx, d+drainTime)
 	defer cancel()
+	callers = max(callers/g.size, 1)
 	all := make([]caller, callers)
 	for i := range all {
 		all[i].addr = g.addr
@@ -84,15 +92,15 @@ func (l *openLoop) run(ctx context.Context, g *generator, rate float64, d time.D
 	var running sync.WaitGroup
 	var inboxes []chan time.Time
 	start := time.Now()
-	for i := 0; i < int(rate*d.Seconds()) && ctx.Err() == nil; i++ {
+	for i := 0; i < int(rate*d.Seconds()) && ctx.Err() == nil; i += g.size {
 		due := start.Add(time.Duration(float64(i) * float64(time.Second) / rate))
 		if early := time.Until(due); early > 0 {
 			time.Sleep(max(early, tick))
 		}
 		inbox, isNew := l.take(maxCallers)
 		if inbox == nil {
-			l.unsent.Add(1)
-			l.recent.Load().unsent.Add(1)
+			l.unsent.Add(int64(g.size))
+			l.recent.Load().unsent.Add(int64(g.size))
 			continue
 		}
 		if isNew {
@@ -131,10 +139,16 @@ func (l *openLoop) call(ctx context.Context, g *generator, inbox chan time.Time,
 		l.recent.Load().lag.Add(lag)
 		err := g.pay(ctx, c)
 		now := time.Now()
-		l.add(now.Sub(due), err)
-		l.recent.Load().add(now.Sub(due), err)
+		for i := range g.size {
+			latency, result := now.Sub(due), err
+			if i < c.refused {
+				latency, result = c.refusedAt.Sub(due), errRefused
+			}
+			l.add(latency, result)
+			l.recent.Load().add(latency, result)
+		}
 		if err == nil && !now.After(end) {
-			l.inTime.Add(1)
+			l.inTime.Add(int64(g.size - c.refused))
 		}
 		if err != nil && !errors.Is(err, errRefused) {
 			l.failed.Do(func() { l.firstFailure = err })

@@ -31,7 +31,7 @@ func TestOpenLoopCountsEachArrivalOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T) {
-				g := &generator{operate: func(ctx context.Context, _ *caller, _ int) error {
+				g := &generator{size: 1, operate: func(ctx context.Context, _ *caller, _ int) error {
 					return errors.Join(load.Sleep(ctx, c.latency), c.err)
 				}}
 				l := newOpenLoop()
@@ -50,7 +50,7 @@ func TestOpenLoopCountsEachArrivalOnce(t *testing.T) {
 
 func TestLatencyBeginsAtScheduledArrival(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
-		g := &generator{operate: func(context.Context, *caller, int) error { return nil }}
+		g := &generator{size: 1, operate: func(context.Context, *caller, int) error { return nil }}
 		l := newOpenLoop()
 		l.run(t.Context(), g, 10_000, 10*tick, 100)
 		if got, want := l.successes.Max(), tick*9/10; got != want {

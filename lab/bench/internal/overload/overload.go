@@ -18,10 +18,11 @@ const (
 	standalone = "gateway"
 	inLeader   = "leader"
 	api        = "api"
+	batches    = "batch"
 )
 
 // Entries are the ways in which payments reach the cluster.
-var Entries = []string{standalone, inLeader, api}
+var Entries = []string{standalone, inLeader, batches, api}
 
 // Version is a build of onced.
 type Version struct{ Name, Binary string }
@@ -73,10 +74,12 @@ func (o Options) findPeak(ctx context.Context, entry string, v Version) (peak fl
 	}
 	err = o.withSetup(ctx, entry, v, func(s *setup) error {
 		for _, callers := range o.Callers {
+			began, paid := time.Now(), s.paid.Load()
 			result := s.closedLoop(ctx, callers, o.Duration/4)
-			peak = max(peak, result.PerSecond())
+			rate := float64(s.paid.Load()-paid) / time.Since(began).Seconds()
+			peak = max(peak, rate)
 			fmt.Fprintf(o.Progress, "%s, %s: %.0f successes per second with %d callers; %d refusals or failures\n",
-				entry, v.Name, result.PerSecond(), callers, result.Failed())
+				entry, v.Name, rate, callers, result.Failed())
 		}
 		return ctx.Err()
 	})

@@ -40,7 +40,7 @@ func (o Options) withSetup(ctx context.Context, entry string, v Version, measure
 		return err
 	}
 	defer upstream.Close()
-	s := &setup{service: newService()}
+	s := &setup{generator: generator{size: 1}, service: newService()}
 	go fasthttp.Serve(upstream, s.service.handle)
 
 	if s.cluster, err = nodes.New(nodes.Options{Binary: v.Binary, Dir: dir, Count: 3}); err != nil {
@@ -87,6 +87,8 @@ func (s *setup) start(ctx context.Context, entry string, upstream net.Addr) (err
 	switch entry {
 	case api:
 		s.addr, s.operate = s.leader.API, s.service.throughAPI
+	case batches:
+		s.addr, s.operate, s.size = s.leader.API, s.service.throughBatch, batchSize
 	case standalone:
 		return s.startGateway(ctx, upstream)
 	}
