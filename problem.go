@@ -172,8 +172,7 @@ func (p *Problem) RetryAfterSeconds() int {
 // AsProblem returns the Problem that err wraps. Any other error becomes CodeUnavailable, because it
 // does not say whether a write took effect.
 func AsProblem(err error) *Problem {
-	var p *Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*Problem](err); ok {
 		return p
 	}
 	return &Problem{Code: CodeUnavailable, Detail: err.Error(), RetryAfter: time.Second}

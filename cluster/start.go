@@ -16,7 +16,6 @@ import (
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/findings"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/store"
 )
 
@@ -165,7 +164,7 @@ func (n *Node) assemble() error {
 	})
 	n.keyCalls = keys.New(n.ctx, keys.Config{
 		Node: keysNode{n}, Table: n.table, Watchers: n.watchers, Replays: n.replays, Findings: n.findings, Log: n.log,
-		Gate: intake.NewGate(n.cfg.RequestTimeout), Overloaded: &n.counters.RefusedReserves,
+		Overloaded: &n.counters.RefusedReserves,
 		Wall: n.clock.Wall, LeaseTolerance: leaseTolerance, CheckResult: n.cfg.CheckResult,
 	})
 	n.tokenView = tokenView{

@@ -66,6 +66,7 @@ func (o *operation) round(left time.Duration) admission.Result {
 	}
 	o.admitted = o.g.enter(o.cfg, o.policy, o.id.Tenant)
 	if !o.admitted {
+		o.g.gated.gate.Overflowed()
 		o.leave()
 		return admission.Result{NoSlot: true}
 	}

@@ -105,6 +105,7 @@ type Gateway struct {
 	Deps
 	upstream *upstream.Client
 	detector detector
+	gated    gatedKeeper // for the reserves of operations
 	bodies   bodyMemory
 	observer observer
 	counts   counts
@@ -186,6 +187,7 @@ func New(c Config, d Deps) (*Gateway, error) {
 	if g.Routes != nil {
 		g.Keeper = claimingKeeper{g.Keeper, g}
 	}
+	g.gated.Keeper, g.gated.gate.Floor = g.Keeper, gateFloor
 	g.resolver = g.newResolver()
 	g.activate(cfg)
 	if g.Routes != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/errorpage"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/protect"
 )
 
@@ -24,17 +25,20 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	keyInBody := o.policy.KeyInBody(o.req.Header)
 	mayPass := keyInBody && o.policy.KeyOptional() && !o.policy.HasPays() // a request without a key needs no account
 	asksLater := mayPass && !o.policy.Authorize.IsZero()                  // nor does it wait for the service
-	var accountErr error
+	var accountErr, keyErr error
+	if !keyInBody {
+		if keyErr = o.readKey(nil, ""); keyErr == intake.ErrOverloaded { // Checking the caller can be expensive.
+			return keyErr
+		}
+	}
 	if !asksLater {
 		accountErr = o.identifyCaller()
 	}
 	if accountErr != nil && !mayPass {
 		return accountErr
 	}
-	if !keyInBody { // an invalid key is refused before the body arrives
-		if err = o.readKey(nil, ""); err != nil {
-			return err
-		}
+	if keyErr != nil { // an invalid key is refused before the body arrives
+		return keyErr
 	}
 	compared, err := o.readRequest(w)
 	if err == nil && keyInBody {
@@ -66,7 +70,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	}
 	o.fingerprint = sums.Fingerprint
 	o.reservation = &protect.Operation{
-		Keeper: o.g.Keeper, Internal: o.g.Internal, Timeout: o.g.RequestTimeout, Log: o.log, LeaseEnds: o.logLeaseEnd,
+		Keeper: &o.g.gated, Internal: o.g.Internal, Timeout: o.g.RequestTimeout, Log: o.log, LeaseEnds: o.logLeaseEnd,
 		EarlierFingerprints: func(ctx context.Context) ([]string, error) { return o.earlierFingerprints(ctx, compared) },
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, OwnerSuffix: ownerSuffix(sums), Lease: o.policy.Lease, Retention: o.policy.Retention,
@@ -83,12 +87,16 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 }
 
 // readKey determines the scope and the key. It invents them for a payment whose optional key is missing.
+// During an overload, it refuses a new key.
 func (o *operation) readKey(body []byte, coding string) (err error) {
 	o.id.Scope, o.id.Key, err = o.match.Key(o.req.Header, body, coding)
 	if onced.CodeOf(err) == onced.CodeKeyRequired && o.policy.KeyOptional() && o.policy.HasPays() {
 		o.id.Scope, o.id.Key, err = keyless.Scope, keyless.NewKey(), nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return o.g.checkOverload(o.policy.Match, o.id.Key)
 }
 
 // chooseWait determines how long a duplicate waits for the running operation.

@@ -81,8 +81,9 @@ func (c Config) withDefaults() Config {
 
 type api struct {
 	Config
-	limits batchLimits
-	source eventSource
+	limits   batchLimits
+	refusals refusalPace
+	source   eventSource
 
 	decoding chan struct{} // full while a large body is decoded
 

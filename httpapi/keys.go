@@ -5,9 +5,11 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/plainid"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
@@ -28,6 +30,9 @@ func (c *call) reserve() error {
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
 	result, err := c.reserveKey(ctx, r)
+	if err == intake.ErrOverloaded {
+		time.Sleep(c.refusals.delay())
+	}
 	if err != nil {
 		return err
 	}

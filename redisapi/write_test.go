@@ -15,7 +15,7 @@ type overloadedValues struct{ onced.Values }
 
 func (v overloadedValues) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
 	if slices.ContainsFunc(r.Writes, intake.Locks) {
-		return nil, intake.Overloaded()
+		return nil, intake.ErrOverloaded
 	}
 	return v.Values.WriteValues(ctx, r)
 }

@@ -1,107 +1,103 @@
 package intake
 
 import (
+	"cmp"
 	"sync"
 	"time"
 )
 
 const (
-	// minWaiting is how many new keys may always wait. They fit in one log entry, so refusing them would not make a slow
-	// cluster any faster.
-	minWaiting = 128
-	// minTarget is the default of the time that a new key should wait at most.
-	minTarget = 250 * time.Millisecond
+	// Burst is how many new keys can wait without closing a gate, however long they take.
+	Burst = 1024
+
+	period  = 250 * time.Millisecond
+	reopen  = time.Second // after the last refusal
+	minWait = 50 * time.Millisecond
 )
+
+// ErrOverloaded is the problem for a key that a gate refuses.
+var ErrOverloaded = Refusal(Overload, "more new keys arrive than the cluster can store")
 
 // Gate refuses the new keys that exceed what the cluster can decide. It is safe for concurrent use.
 //
-// It has no limit until most keys have waited longer than the target for two periods in a row, and the queue has not become
-// shorter. So a burst passes, and so does the backlog of an election. Periods end only with a result, so an outage is no overload.
+// It closes when keys have waited longer than a period for two periods in a row, and their queue is long and has not become
+// shorter. So the backlog of an election passes. Periods end only with a result, so an outage is no overload either.
 //
-// From then on, only as many keys may wait as the cluster has just decided within the target. That keeps the cluster busy,
-// which a full stop would not. The limit ends after two periods without a refusal.
+// A closed gate lets only as many keys wait as the cluster decides in a short time. That keeps the cluster busy, which a full
+// stop would not.
 type Gate struct {
-	target time.Duration // half of a period
+	// Floor is how many keys may wait behind a closed gate in any case.
+	Floor int
 
-	mu           sync.Mutex
-	waiting      int
-	limit        int
-	limitedUntil time.Time
-	crowdedAt    time.Time
-	now, last    period
+	mu          sync.Mutex
+	waiting     int
+	limit       int
+	closedUntil time.Time
+	quickest    time.Duration // what the network and the disks take without a queue
+	now, last   tally
 }
 
-type period struct {
+// tally describes a period.
+type tally struct {
 	began         time.Time
 	waiting       int // when it began
 	decided, late int
 }
 
-func (p period) isSlow() bool { return 2*p.late > p.decided }
+func (t tally) isSlow() bool { return 2*t.late > t.decided }
 
-// NewGate returns an open gate. A longer request timeout than the default raises its target, for nodes that are far apart.
-func NewGate(requestTimeout time.Duration) *Gate {
-	return &Gate{target: max(minTarget, requestTimeout/40)}
-}
-
-// Overloaded returns the problem for a key that a gate refuses.
-func Overloaded() error {
-	return Refusal(Overload, "more new keys arrive than the cluster can store")
-}
-
-// Pass calls write, unless too many keys are waiting. write reports whether the log has decided the key.
-func (g *Gate) Pass(write func() (decided bool)) (passed bool) {
-	began := time.Now()
-	if !g.enter(began) {
+// Refuses reports whether a new key must be refused now.
+func (g *Gate) Refuses() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.waiting < g.limit || time.Now().After(g.closedUntil) {
 		return false
 	}
-	decided := false
-	defer func() { g.leave(began, decided) }()
-	decided = write()
+	g.closedUntil = time.Now().Add(reopen)
 	return true
 }
 
-// IsCrowded reports whether the cluster is working through many keys at the moment.
-func (g *Gate) IsCrowded() bool {
+// Overflowed says that another limit has refused a key, which keeps the queue from growing. The gate closes if the reason
+// seems to be the cluster, which works but has too many keys waiting.
+func (g *Gate) Overflowed() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return time.Since(g.crowdedAt) < g.target
+	if g.waiting > 2*g.limit && time.Since(g.now.began) < 2*period {
+		g.closedUntil = time.Now().Add(reopen)
+	}
 }
 
-func (g *Gate) enter(now time.Time) bool {
+// Enter counts a new key as waiting. Pass the result to Leave.
+func (g *Gate) Enter() time.Time {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.waiting >= g.limit && now.Before(g.limitedUntil) {
-		g.limitedUntil = now.Add(4 * g.target)
-		return false
-	}
 	g.waiting++
-	return true
+	return time.Now()
 }
 
-func (g *Gate) leave(began time.Time, decided bool) {
+// Leave ends the wait of a key. decided means that its result has come from the log.
+func (g *Gate) Leave(entered time.Time, decided bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.waiting--
 	if !decided {
 		return
 	}
-	now := time.Now()
+	waited := time.Since(entered)
+	g.quickest = min(waited, cmp.Or(g.quickest, period/2))
 	g.now.decided++
-	if now.Sub(began) > g.target {
+	if waited > period {
 		g.now.late++
 	}
-	if g.waiting >= minWaiting {
-		g.crowdedAt = now
-	}
 
-	length := now.Sub(g.now.began)
-	if length < 2*g.target {
+	length := time.Since(g.now.began)
+	if length < period {
 		return
 	}
-	g.limit = max(minWaiting, int(time.Duration(g.now.decided)*g.target/length))
-	if g.last.isSlow() && g.now.isSlow() && g.waiting >= max(g.now.waiting, g.limit) {
-		g.limitedUntil = now.Add(4 * g.target)
+	target := minWait + 4*g.quickest
+	g.limit = max(g.Floor, int(time.Duration(g.now.decided)*target/length))
+	if g.last.isSlow() && g.now.isSlow() && g.waiting >= max(g.now.waiting, Burst) {
+		g.closedUntil = time.Now().Add(reopen)
 	}
-	g.last, g.now = g.now, period{began: now, waiting: g.waiting}
+	g.last, g.now = g.now, tally{began: time.Now(), waiting: g.waiting}
 }

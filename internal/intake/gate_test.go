@@ -25,16 +25,17 @@ type tally struct {
 }
 
 // simulate sends keys through a gate to a cluster that decides them in order, and responds after latency.
-func simulate(t *testing.T, timeout, latency time.Duration, phases ...phase) []tally {
+func simulate(t *testing.T, latency time.Duration, phases ...phase) []tally {
 	tallies := make([]tally, len(phases))
 	testenv.InVirtualTime(t, func(*testing.T) {
-		gate := intake.NewGate(timeout)
+		gate := intake.Gate{Floor: 64}
 		var keys sync.WaitGroup
 		var mu sync.Mutex
 		var free time.Time // when the cluster has decided all keys so far
 		for i, p := range phases {
 			end := time.Now().Add(p.length)
-			write := func() bool {
+			write := func() {
+				defer gate.Leave(gate.Enter(), true)
 				mu.Lock()
 				wait := max(time.Until(free), 0)
 				if p.down {
@@ -45,11 +46,12 @@ func simulate(t *testing.T, timeout, latency time.Duration, phases ...phase) []t
 				tallies[i].longest = max(tallies[i].longest, wait)
 				mu.Unlock()
 				time.Sleep(wait + latency)
-				return true
 			}
 			for ; time.Now().Before(end); time.Sleep(time.Second / time.Duration(p.rate)) {
 				keys.Go(func() {
-					if !gate.Pass(write) {
+					if !gate.Refuses() {
+						write()
+					} else {
 						mu.Lock()
 						defer mu.Unlock()
 						tallies[i].refused++
@@ -65,15 +67,15 @@ func simulate(t *testing.T, timeout, latency time.Duration, phases ...phase) []t
 func TestOverloadCostsOnlyTheExcess(t *testing.T) {
 	const s = time.Second
 	for _, latency := range []time.Duration{time.Millisecond, 150 * time.Millisecond} {
-		got := simulate(t, 10*s, latency,
+		got := simulate(t, latency,
 			phase{length: 6 * s, rate: 3 * capacity},
 			phase{length: 4 * s, rate: 3 * capacity},
-			phase{length: 2 * s, rate: 900},
+			phase{length: 3 * s, rate: 800},
 			phase{length: s / 10, rate: 20 * capacity})
 		if onset := got[0]; onset.longest > 4*s {
 			t.Errorf("latency %v: the gate closes late: %+v", latency, onset)
 		}
-		if steady := got[1]; steady.passed < 3900 || steady.longest > 300*time.Millisecond {
+		if steady := got[1]; steady.passed < 3900 || steady.longest > 100*time.Millisecond+3*latency {
 			t.Errorf("latency %v: got %+v, want 4000 keys with short waits", latency, steady)
 		}
 		if burst := got[3]; burst.refused > 0 {
@@ -86,16 +88,16 @@ func TestNoOverload(t *testing.T) {
 	const s = time.Second
 	usual := phase{length: 4 * s, rate: 700}
 	for name, c := range map[string]struct {
-		timeout, latency time.Duration
-		phases           []phase
+		latency time.Duration
+		phases  []phase
 	}{
-		"a burst":        {10 * s, 0, []phase{usual, {length: s / 10, rate: 40 * capacity}, usual}},
-		"an election":    {10 * s, 0, []phase{usual, {length: s, rate: 700, down: true}, usual}},
-		"a short outage": {10 * s, 0, []phase{{length: 8 * s, rate: 700, down: true}, usual}},
-		"a slow disk":    {10 * s, 2 * s, []phase{{length: 20 * s, rate: 50}}},
-		"distant nodes":  {30 * s, s / 2, []phase{usual}},
+		"a burst":        {0, []phase{usual, {length: s / 10, rate: 40 * capacity}, usual}},
+		"an election":    {0, []phase{usual, {length: s, rate: 700, down: true}, usual}},
+		"a short outage": {0, []phase{{length: 8 * s, rate: 700, down: true}, usual}},
+		"a slow disk":    {2 * s, []phase{{length: 20 * s, rate: 400}}},
+		"distant nodes":  {s / 2, []phase{usual}},
 	} {
-		for i, got := range simulate(t, c.timeout, c.latency, c.phases...) {
+		for i, got := range simulate(t, c.latency, c.phases...) {
 			if got.refused > 0 {
 				t.Errorf("%s, phase %d: %+v", name, i, got)
 			}

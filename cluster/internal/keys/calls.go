@@ -60,8 +60,7 @@ type Config struct {
 	Findings *findings.Board
 	Log      *slog.Logger
 
-	Gate       *intake.Gate
-	Overloaded *atomic.Uint64 // counts the refusals of Gate
+	Overloaded *atomic.Uint64 // counts the new keys that are refused because of an overload
 
 	Wall           func() int64  // returns this node's clock, in milliseconds
 	LeaseTolerance time.Duration // the time within which the end of a lease reaches the log
@@ -80,7 +79,7 @@ type Calls struct {
 	replays  *ReplayCounter
 	log      *slog.Logger
 
-	gate       *intake.Gate
+	gate       intake.Gate
 	overloaded *atomic.Uint64
 
 	wall           func() int64
@@ -99,7 +98,8 @@ type Calls struct {
 func New(ctx context.Context, cfg Config) Calls {
 	return Calls{
 		ctx: ctx, node: cfg.Node, table: cfg.Table, watchers: cfg.Watchers, replays: cfg.Replays, log: cfg.Log,
-		gate: cfg.Gate, overloaded: cfg.Overloaded,
+		// Refusing a call costs a node almost as much as serving it. With a lower floor, refusals would crowd out the work.
+		gate: intake.Gate{Floor: intake.Burst}, overloaded: cfg.Overloaded,
 		wall: cfg.Wall, leaseTolerance: cfg.LeaseTolerance, checkResult: cfg.CheckResult,
 		lanes: newLanes(fsm.Lanes), largeLanes: newLanes(1), oldGateways: oldGateways{findings: cfg.Findings},
 	}

@@ -24,14 +24,13 @@ func (k *Calls) admit(
 	if err := k.node.CheckIntake(); err != nil {
 		return result, false, err
 	}
-	passed := k.gate.Pass(func() bool {
-		result, unknown, err = k.node.Submit(ctx, c, source)
-		return err == nil
-	})
-	if !passed {
+	if k.gate.Refuses() {
 		k.overloaded.Add(1)
-		err = intake.Overloaded()
+		return result, false, intake.ErrOverloaded
 	}
+	entered := k.gate.Enter()
+	result, unknown, err = k.node.Submit(ctx, c, source)
+	k.gate.Leave(entered, err == nil)
 	return result, unknown, err
 }
 

@@ -18,7 +18,6 @@ import (
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/findings"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/wire"
@@ -131,8 +130,7 @@ func (g *standaloneGateway) rejectOtherClusters(next http.Handler) http.Handler 
 }
 
 func (g *standaloneGateway) gatewayDeps() gateway.Deps {
-	gated := &gatedKeeper{Keeper: g.cluster, gate: intake.NewGate(g.settings.RequestTimeout)}
-	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: gated, log: g.log}, g.log)
+	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
 	d.Routes, d.Report = g.cluster, g.findings.Set
 	d.Secret, d.VerbatimSecret = g.settings.Secret.Value, g.settings.Secret.Verbatim
 	d.RequestTimeout, d.Console = g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
