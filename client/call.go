@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -33,6 +32,7 @@ type call struct {
 // nodeState is what a call knows about a node.
 type nodeState struct {
 	tries     int
+	refusals  int // with the reason no_leader
 	notBefore time.Time
 	problem   *onced.Problem // of the last try
 	foreign   bool           // the problem names another cluster
@@ -57,7 +57,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		began := time.Now()
 		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), k.remainingWait(), k.check(i))
-		if f == nil || f.final && !k.outlasts(ctx, f.problem) {
+		if f == nil || f.final && !k.outlasts(ctx, i, f.problem.Refused) {
 			c.respondedAt[i].Store(time.Now().UnixNano())
 			if role == wire.RoleFollower {
 				c.findLeader(i)
@@ -69,6 +69,9 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		k.uncertain = k.uncertain || f.earlier || !f.unsent && !f.final
 		r.op = "" // Later tries are sent alone, so that a batch that always fails cannot make the call fail.
+		if f.final && len(k.nodes) == 1 && k.nodes[i].refusals > 0 {
+			continue // The other nodes behind a load balancer need no pause.
+		}
 		changed := false
 		if f.refusal != nil {
 			var p *onced.Problem
@@ -86,11 +89,6 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 	}
 	return k.uncertain, k.unavailable(ctx)
-}
-
-// outlasts reports whether the call goes on although a node has turned its key away.
-func (k *call) outlasts(ctx context.Context, p *onced.Problem) bool {
-	return p.Refused == intake.NoLeader || p.Refused != "" && isNested(ctx)
 }
 
 // next returns the node for the next try, and how long to wait before it. It returns -1 if no node has any tries left.
@@ -211,9 +209,12 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// switchFrom makes later calls start with the node after i, unless another call has already switched nodes.
+// switchFrom makes later calls start with the next node that is not down, unless another call has already switched nodes.
 func (c *Client) switchFrom(i int, p *onced.Problem) {
 	next := (i + 1) % len(c.nodes)
+	for next != i && c.isDown(next) {
+		next = (next + 1) % len(c.nodes)
+	}
 	if next == i || !c.current.CompareAndSwap(int64(i), int64(next)) {
 		return
 	}

@@ -154,7 +154,8 @@ func checkToken(token string) error {
 // new leader in the background. While calls wait for a node, it checks whether the node still responds.
 //
 // A Client repeats a call until its outcome is known, which is safe because a repeated call has the same owner
-// or token. Resolve and Forget are only repeated if nothing was sent.
+// or token. Resolve and Forget are only repeated if nothing was sent. A reserve fails at once if the cluster turns its key
+// away (onced.Problem.Refused), unless it is nested in a protected operation.
 //
 // A Client combines concurrent reserves, completes, releases, and renews into batches. A lone call is sent immediately.
 // Each call keeps its own deadline, tenant, and result.
@@ -178,6 +179,7 @@ type Client struct {
 	respondedAt []atomic.Int64 // when each node last decided a call, in Unix nanoseconds
 	loggedAt    atomic.Int64   // when a failover was last logged, in Unix nanoseconds
 	search      leaderSearch
+	watches     sync.Map // a *nodeWatch by the index of its node
 
 	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
 	background background   // the search for the leader and the checks

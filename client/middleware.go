@@ -388,7 +388,9 @@ func (o *operation) hideClusterProblem(err error) error {
 		if o.payment.isSet() { // Its token can lack the role.
 			log = orDefaultLog(log)
 		}
-		log.Error("client: a request was refused because its key could not be reserved", "error", err)
+		if shouldLog(err) {
+			log.Error("client: a request was refused because its key could not be reserved", "error", err)
+		}
 		p := onced.Problemf(onced.CodeUnavailable, "the idempotency key could not be reserved, so nothing was started")
 		p.RetryAfter = onced.AsProblem(err).RetryAfter
 		return p

@@ -245,7 +245,9 @@ func (t *task) reserveNamed(ctx context.Context) (onced.ReserveResult, error) {
 		err = t.unfinished(errors.New(reason), result)
 	case code == onced.CodeUnavailable || code == onced.CodeUnauthenticated || code == onced.CodeForbidden:
 		// These details are about the nodes and the token of the service, so they are not for its customers.
-		t.Log.Error("client: the key of a named operation could not be reserved", "error", err)
+		if shouldLog(err) {
+			t.Log.Error("client: the key of a named operation could not be reserved", "error", err)
+		}
 		p := unavailable("The request may or may not be stored. Repeat it with the same key.")
 		p.RetryAfter = max(onced.AsProblem(err).RetryAfter, time.Second)
 		err = withCause(p, err)

@@ -956,6 +956,424 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   }
 }
 
+// ---- binding.cjs ----------------------------------------------------------------------------------------------------
+//
+// Choosing the cluster.
+//
+// Another cluster does not know the keys, so it would run their operations again. Each call therefore names its
+// cluster, and the nodes of other clusters refuse it. An identity is what a node says about its cluster:
+// { cluster, members }. Sightings are the identities that were seen at each address of the list.
+
+const unknownCluster = 'unknown' // Every node that reads the header refuses this name.
+const probeTimeout = 1200
+const samples = 8 // before a cluster with one member counts, because it can be a stray node behind a load balancer
+const silence = 2000 // for which a client looks for its cluster before it switches to another one
+// The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
+// balancer, and leave the other nodes to the calls.
+const calmTime = 5000
+const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
+const maxHeld = 10_000 // reservations that a client remembers
+
+/** Binding ties a client to one cluster. send sends a request to a node once. */
+class Binding {
+  #cluster // undefined until it is chosen
+  #members = 0 // the largest number that the cluster or its predecessors have had
+  #isMute = false // The addresses respond, but name no cluster, like mocks.
+  #responses = 0 // that have named the cluster
+  #calmUntil = 0
+  #addresses
+  #heard = [] // the refusals since the last survey, by address
+  #survey // the running one, which all calls share
+  // A developer's new node issues the same tokens as its predecessor did.
+  #held = new Set() // the open reservations on such a node
+  #orphans = new Set() // those that were open when the node was replaced
+
+  constructor(nodes, pin, log, send) {
+    if (pin && !isClusterID(pin)) {
+      const expected = 'the 32 hexadecimal digits that onced status shows'
+      throw new TypeError(`onced: the cluster ID is ${JSON.stringify(pin)}; expected ${expected}`)
+    }
+    this.#cluster = pin || undefined
+    this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
+    this.names = nodes.map(({ host, port }) => `${host}:${port}`)
+    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
+    Object.assign(this, { isPinned: Boolean(pin), log, send })
+  }
+
+  /** @returns {string} the value of the header Onced-Cluster */
+  get name() {
+    return this.#cluster ?? unknownCluster
+  }
+
+  /** @returns {boolean} whether the cluster is a developer's single node */
+  get #isLocal() {
+    return this.isLoopback && this.#members === 1 && !this.isPinned
+  }
+
+  /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
+  bind() {
+    return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
+  }
+
+  /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
+  rebind(index, { named, identity }) {
+    if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
+    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
+    this.#heard[index] = identity
+    return this.#startSurvey()
+  }
+
+  /** Sends a request once, unless the node belongs to another cluster and would not refuse it. */
+  async call(index, request, timeout) {
+    const address = this.#addresses[index]
+    const named = request.headers['onced-cluster']
+    if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
+      const { identity, error } = await this.probe(index, Math.min(timeout, tryTimeout), request.signal)
+      if (error) return { error, unsent: true }
+      address.isForeign = Boolean(identity) && identity.cluster !== named
+      if (address.isForeign) return this.#refusal(named, identity, true)
+    }
+    const result = this.#observe(index, await this.send(request, timeout))
+    const { identity, status } = result
+    address.trustedUntil = !identity && status < 500 && named !== unknownCluster ? performance.now() + trustTime : 0
+    // With another status, a proxy has dropped the header of the request.
+    return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
+  }
+
+  /** Returns the ID of the cluster if an address is known to refuse the calls for other clusters. */
+  enforcedAt(index) {
+    return this.#addresses[index].enforces ? this.#cluster : undefined
+  }
+
+  /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
+  isForeign(index) {
+    const { isForeign, enforces } = this.#addresses[index]
+    return isForeign && !enforces
+  }
+
+  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
+  hold(reservation) {
+    if (this.#orphans.has(reservation)) return false
+    if (this.#isLocal) addBounded(this.#held, reservation)
+    return true
+  }
+
+  /** Forgets a reservation that was completed or released. */
+  drop(reservation) {
+    this.#held.delete(reservation)
+  }
+
+  #refusal(named, identity, unsent) {
+    const found = `the node is in cluster ${identity.cluster}`
+    let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
+      'or restart the caller if its cluster is gone for good'
+    if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
+    if (named === unknownCluster) error = 'the node is starting'
+    if (!identity.cluster) error = 'the node has not found its cluster yet'
+    return { error, unsent, refusal: { named, identity } }
+  }
+
+  #observe(index, result) {
+    const { identity, status } = result
+    // The error of a proxy says nothing about its nodes.
+    if (identity || status < 500) this.#addresses[index].enforces = Boolean(identity)
+    this.#count(identity)
+    return result
+  }
+
+  #count(identity) {
+    if (!identity || identity.cluster !== this.#cluster) return
+    this.#responses++
+    this.#members = Math.max(this.#members, identity.members)
+  }
+
+  /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
+  async probe(index, timeout, signal) {
+    let status
+    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
+      const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
+      if (result.error || result.identity) return result
+      const { cluster_id: cluster, members } = result.json ?? {}
+      status = result.status
+      if (status === 200 && typeof cluster === 'string') {
+        const identity = { cluster, members: members?.length ?? 0 }
+        this.#count(identity)
+        return { identity }
+      }
+    }
+    return { isMute: status < 500 && status !== 401 || status === 501 }
+  }
+
+  #startSurvey() {
+    if (this.#survey) return this.#survey
+    const probes = new AbortController()
+    setMaxListeners(1000, probes.signal) // Each probe adds one.
+    const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
+    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
+      probes.abort()
+      this.#survey = undefined
+    })
+    return this.#survey
+  }
+
+  /** Returns the identities at an address. A cluster with several members hides those with one. */
+  async #sample(index, heard, signal) {
+    let seen = sighted([], heard)
+    for (let i = 0; i < samples && !signal.aborted; i++) {
+      const { identity, isMute } = await this.probe(index, probeTimeout, signal)
+      seen = sighted(seen, identity)
+      if (seen.length === 0) return { seen, isMute }
+      const large = seen.find(({ members }) => members > 1)
+      if (large) return { seen: [large] }
+    }
+    return { seen }
+  }
+
+  async #chooseFirst(heard, { signal }) {
+    const sightings = this.names.map(() => [])
+    const pending = new Map(this.names.map((_, i) => [i, this.#sample(i, heard[i], signal).then(r => ({ i, ...r }))]))
+    const isNamed = () => sightings.flat().length > 0
+    let mute = 0
+    while (pending.size > 0) {
+      const { i, seen, isMute } = await Promise.race(pending.values())
+      pending.delete(i)
+      sightings[i] = seen
+      if (isMute) mute++
+      if (seen.some(identity => hasMajority(sightings, identity))) break
+      if (!isNamed() && heard.length === 0 && 2 * mute > sightings.length) break
+    }
+    this.#isMute = !isNamed() && mute > 0
+    this.#use(firstCluster(sightings), sightings)
+    if (this.#cluster || !isNamed()) return
+    const lines = sightings.flatMap((seen, i) => seen.length === 0
+      ? `${this.names[i]} names no cluster`
+      : seen.map(({ cluster, members }) => `${this.names[i]} is in cluster ${cluster} (members: ${members})`))
+    const fix = 'correct the list of nodes, start the missing nodes, or set the cluster ID'
+    return `cannot tell which cluster to use: ${lines.join(', ')}; ${fix}`
+  }
+
+  /** Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it. */
+  async #chooseNext(heard, probes) {
+    const [current, responses, end] = [this.#cluster, this.#responses, performance.now() + silence]
+    const isSilent = () => this.#responses === responses
+    const sightings = await Promise.all(this.names.map(async (_, index) => {
+      let seen = sighted([], heard[index])
+      for (let n = 0; isSilent() && (performance.now() < end || n < samples && seen.length > 0); n++) {
+        seen = sighted(seen, (await this.probe(index, probeTimeout, probes.signal)).identity)
+        if (isSilent()) await sleep(silence / (2 * samples))
+        else probes.abort()
+      }
+      return seen
+    }))
+    const next = nextCluster(sightings, current, this.#isLocal)
+    if (!isSilent()) this.#calmUntil = performance.now() + calmTime
+    if (!next || !isSilent()) return
+    if (!descends(next, current)) {
+      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
+      this.#held.clear()
+    }
+    this.#use(next, sightings)
+    this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
+  }
+
+  #use(cluster, sightings) {
+    this.#cluster = cluster
+    this.#heard = []
+    for (const identity of sightings.flat()) this.#count(identity)
+  }
+}
+
+const isClusterID = text => typeof text === 'string' && /^[0-9a-f]{32}$/.test(text)
+
+/** Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends new ones. */
+function descends(cluster, old) {
+  if (cluster === old || !isClusterID(cluster) || !isClusterID(old)) return false
+  return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
+}
+
+/** Reports whether a client may switch to a cluster once the current one no longer responds. */
+function mayReplace({ cluster, members }, current, isLocal) {
+  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
+}
+
+/** Returns the cluster that a client starts with, or undefined if none or several qualify. */
+function firstCluster(sightings) {
+  let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
+  if (clusters.length === 0) clusters = clustersIn(sightings, ({ members }) => members >= sightings.length)
+  return only(clusters)
+}
+
+/** Returns the cluster that replaces the current one, or undefined. */
+function nextCluster(sightings, current, isLocal) {
+  const qualifies = identity => mayReplace(identity, current, isLocal)
+  return only(clustersIn(sightings, qualifies)) ??
+    only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
+}
+
+function hasMajority(sightings, { cluster }) {
+  return 2 * sightings.filter(seen => seen.some(other => other.cluster === cluster)).length > sightings.length
+}
+
+const clustersIn = (sightings, test) => [...new Set(sightings.flat().filter(test).map(({ cluster }) => cluster))]
+
+const only = list => list.length === 1 ? list[0] : undefined
+
+/** Adds an identity to a list, unless its node does not know its cluster yet. */
+function sighted(seen, identity) {
+  const isKnown = seen.some(({ cluster, members }) => cluster === identity?.cluster && members === identity.members)
+  return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
+}
+
+/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
+function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
+  if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
+  return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
+}
+
+/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
+const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
+
+function addBounded(set, value) {
+  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
+}
+
+// ---- nesting.cjs ----------------------------------------------------------------------------------------------------
+//
+// An error speaks only for its own operation.
+//
+// A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
+// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
+// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
+// its call, because unrelated calls can share such a constant.
+
+/** @type {AsyncLocalStorage<Frame>} shared by all copies of this file */
+const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new AsyncLocalStorage()
+
+/** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
+const throwers = new WeakMap()
+
+/** Frame is one run of a user's function, step, lookup, or handler. */
+class Frame {
+  began = ++errorTimes.now
+  /** @type {WeakMap<object, boolean>} true for the errors of its inner calls, and false for those of its own steps */
+  errors = new WeakMap()
+  /** @type {Set<number>} of the former */
+  statuses = new Set()
+  /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
+  lastError
+  /** It is a protected handler without steps, and has not responded yet. */
+  mayHaveEffect = false
+
+  /** @type {(error: any) => boolean} reports whether an error is from an inner call */
+  isInner(error) {
+    if (!speaksForCall(error)) return false
+    return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
+  }
+
+  /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
+  async run(fn, canChange) {
+    this.began = ++errorTimes.now
+    try {
+      return await frames.run(this, fn)
+    } catch (cause) {
+      throw this.isInner(cause) ? Object.assign(outcomeUnknown(canChange), { cause }) : cause
+    }
+  }
+}
+
+/** @type {(error: any) => boolean} The refusal of a guard has its own rules; see afterPossibleEffect. */
+function speaksForCall(error) {
+  if (isGuardRefusal(error)) return false
+  return error instanceof NotExecuted || ['NotExecuted', 'OncedError'].includes(error?.name)
+}
+
+/**
+ * Runs a call or a step, and notes the error that leaves it.
+ * @param {() => Promise<unknown>} call
+ * @param {Frame} [owner] of the step
+ * @returns {Promise<unknown>}
+ */
+async function noteError(call, owner) {
+  const began = ++errorTimes.now
+  try {
+    return await call()
+  } catch (/** @type {any} */ error) {
+    const outer = frames.getStore()
+    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
+    if (!speaksForCall(error)) throw error
+    const isShared = Number(errorTimes.created.get(error)) < began
+    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
+    outer?.errors.set(error, true)
+    if (owner) owner.errors.set(error, false)
+    else outer?.statuses.add(error.status)
+    throw error
+  }
+}
+
+// ---- outage.cjs -----------------------------------------------------------------------------------------------------
+//
+// Decides when a call gives up after a node has turned its key away (spec §3.8).
+//
+// A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or
+// is down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+
+/** @typedef {{ index: number, notBefore: number, refusals?: number }} NodeOfCall */
+
+const watchPause = 300
+const watchProbes = 200 // The limit ends the watch of a client that nobody uses or closes.
+
+/** @type {(problem: any) => unknown} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
+const refusalReason = problem => !frames.getStore() && enclosingCalls().length === 0 && problem?.refused
+
+/** @type {(problem: any, uncertain: boolean) => Error} */
+const turnedAway = (problem, uncertain) =>
+  Object.assign(new OncedError('unavailable', problem.detail, problem), { uncertain, fromNode: true, refused: problem.refused })
+
+class Outage {
+  /** @type {boolean[]} by the index of the node */
+  down = []
+  /** @type {Promise<void>[]} Each one is resolved after its first probe. */
+  #watches = []
+  probes = new AbortController()
+
+  /** @param {import('./binding.cjs').Binding} binding */
+  constructor(binding) {
+    this.binding = binding
+  }
+
+  /** @type {(node: NodeOfCall, nodes: NodeOfCall[]) => Promise<boolean>} reports whether a node's no_leader ends a call */
+  async isTotal(node, nodes) {
+    node.refusals = (node.refusals ?? 0) + 1
+    if (nodes.length === 1) return node.refusals >= samples // A load balancer can pick another node.
+    const others = nodes.filter(other => !other.refusals)
+    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index, watchProbes)))
+    const lost = others.filter(({ index }) => this.down[index])
+    for (const other of lost) other.notBefore = performance.now() + 2000 // after the next try of this node
+    return lost.length === others.length
+  }
+
+  /** @type {(index: number, left: number) => Promise<void>} probes a node, and goes on in the background until it responds */
+  async #watch(index, left) {
+    const { signal } = this.probes
+    const { identity, isMute } = await this.binding.probe(index, probeTimeout, signal)
+    this.down[index] = !identity && !isMute && left > 0 && !signal.aborted
+    sleep(watchPause, true).then(() => {
+      if (this.down[index]) this.#watch(index, left - 1)
+      else delete this.#watches[index]
+    })
+  }
+}
+
+let nextRefusalLog = 0
+
+/** @type {(error: any) => boolean} Keys that are turned away get one line per second. */
+function shouldLog(error) {
+  if (!error?.refused) return true
+  if (performance.now() < nextRefusalLog) return false
+  nextRefusalLog = performance.now() + 1000
+  return true
+}
+
 // ---- batches.cjs ----------------------------------------------------------------------------------------------------
 //
 // Combines concurrent calls into batches, because a request costs far more than the call in it.
@@ -1064,7 +1482,9 @@ class Batches {
     const isValid = isComplete && members.every(({ key }, i) => results[i] && (results[i].key ?? key) === key) // A replay has no key.
     if (isValid) return results.map(json => ({ json }))
     this.#pausedUntil = performance.now() + batchPause
-    this.warn(`onced: a batch failed; sending its calls one by one: /v1/batch: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    try {
+      this.warn(`onced: a batch failed; sending its calls one by one: /v1/batch: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    } catch { /* No caller could receive the error of the log, and the members must go on. */ }
     return members.map(() => ({ uncertain: !unsent }))
   }
 }
@@ -1080,291 +1500,12 @@ function readShare(share, isValid, wait) {
   if (!share.json) return share
   const { status, ...result } = share.json
   if (status < 300 && isValid(result)) return { result }
+  if (refusalReason(result) && result.refused !== 'no_leader') throw turnedAway(result, false)
+  if (result.refused) return {}
   const error = errorOf({ status, json: result })
   const mayWait = wait > 0 && status === 409 && result.retry === 'same_key'
   if (!error || mayWait || result.code === 'invalid_request') return { uncertain: !error }
   throw Object.assign(error, { uncertain: false })
-}
-
-// ---- binding.cjs ----------------------------------------------------------------------------------------------------
-//
-// Choosing the cluster.
-//
-// Another cluster does not know the keys, so it would run their operations again. Each call therefore names its
-// cluster, and the nodes of other clusters refuse it. An identity is what a node says about its cluster:
-// { cluster, members }. Sightings are the identities that were seen at each address of the list.
-
-const unknownCluster = 'unknown' // Every node that reads the header refuses this name.
-const probeTimeout = 1200
-const samples = 8 // before a cluster with one member counts, because it can be a stray node behind a load balancer
-const silence = 2000 // for which a client looks for its cluster before it switches to another one
-// The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
-// balancer, and leave the other nodes to the calls.
-const calmTime = 5000
-const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
-const maxHeld = 10_000 // reservations that a client remembers
-
-/** Binding ties a client to one cluster. send sends a request to a node once. */
-class Binding {
-  #cluster // undefined until it is chosen
-  #members = 0 // the largest number that the cluster or its predecessors have had
-  #isMute = false // The addresses respond, but name no cluster, like mocks.
-  #responses = 0 // that have named the cluster
-  #calmUntil = 0
-  #addresses
-  #heard = [] // the refusals since the last survey, by address
-  #survey // the running one, which all calls share
-  // A developer's new node issues the same tokens as its predecessor did.
-  #held = new Set() // the open reservations on such a node
-  #orphans = new Set() // those that were open when the node was replaced
-
-  constructor(nodes, pin, log, send) {
-    if (pin && !isClusterID(pin)) {
-      const expected = 'the 32 hexadecimal digits that onced status shows'
-      throw new TypeError(`onced: the cluster ID is ${JSON.stringify(pin)}; expected ${expected}`)
-    }
-    this.#cluster = pin || undefined
-    this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
-    this.names = nodes.map(({ host, port }) => `${host}:${port}`)
-    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
-    Object.assign(this, { isPinned: Boolean(pin), log, send })
-  }
-
-  /** @returns {string} the value of the header Onced-Cluster */
-  get name() {
-    return this.#cluster ?? unknownCluster
-  }
-
-  /** @returns {boolean} whether the cluster is a developer's single node */
-  get #isLocal() {
-    return this.isLoopback && this.#members === 1 && !this.isPinned
-  }
-
-  /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
-  bind() {
-    return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
-  }
-
-  /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
-  rebind(index, { named, identity }) {
-    if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
-    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
-    this.#heard[index] = identity
-    return this.#startSurvey()
-  }
-
-  /** Sends a request once, unless the node belongs to another cluster and would not refuse it. */
-  async call(index, request, timeout) {
-    const address = this.#addresses[index]
-    const named = request.headers['onced-cluster']
-    if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
-      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout), request.signal)
-      if (error) return { error, unsent: true }
-      address.isForeign = Boolean(identity) && identity.cluster !== named
-      if (address.isForeign) return this.#refusal(named, identity, true)
-    }
-    const result = this.#observe(index, await this.send(request, timeout))
-    const { identity, status } = result
-    address.trustedUntil = !identity && status < 500 && named !== unknownCluster ? performance.now() + trustTime : 0
-    // With another status, a proxy has dropped the header of the request.
-    return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
-  }
-
-  /** Returns the ID of the cluster if an address is known to refuse the calls for other clusters. */
-  enforcedAt(index) {
-    return this.#addresses[index].enforces ? this.#cluster : undefined
-  }
-
-  /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
-  isForeign(index) {
-    const { isForeign, enforces } = this.#addresses[index]
-    return isForeign && !enforces
-  }
-
-  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
-  hold(reservation) {
-    if (this.#orphans.has(reservation)) return false
-    if (this.#isLocal) addBounded(this.#held, reservation)
-    return true
-  }
-
-  /** Forgets a reservation that was completed or released. */
-  drop(reservation) {
-    this.#held.delete(reservation)
-  }
-
-  #refusal(named, identity, unsent) {
-    const found = `the node is in cluster ${identity.cluster}`
-    let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
-      'or restart the caller if its cluster is gone for good'
-    if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
-    if (named === unknownCluster) error = 'the node is starting'
-    if (!identity.cluster) error = 'the node has not found its cluster yet'
-    return { error, unsent, refusal: { named, identity } }
-  }
-
-  #observe(index, result) {
-    const { identity, status } = result
-    // The error of a proxy says nothing about its nodes.
-    if (identity || status < 500) this.#addresses[index].enforces = Boolean(identity)
-    this.#count(identity)
-    return result
-  }
-
-  #count(identity) {
-    if (!identity || identity.cluster !== this.#cluster) return
-    this.#responses++
-    this.#members = Math.max(this.#members, identity.members)
-  }
-
-  /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
-  async #probe(index, timeout, signal) {
-    let status
-    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
-      const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
-      if (result.error || result.identity) return result
-      const { cluster_id: cluster, members } = result.json ?? {}
-      status = result.status
-      if (status === 200 && typeof cluster === 'string') {
-        const identity = { cluster, members: members?.length ?? 0 }
-        this.#count(identity)
-        return { identity }
-      }
-    }
-    return { isMute: status < 500 && status !== 401 || status === 501 }
-  }
-
-  #startSurvey() {
-    if (this.#survey) return this.#survey
-    const probes = new AbortController()
-    setMaxListeners(1000, probes.signal) // Each probe adds one.
-    const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
-    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
-      probes.abort()
-      this.#survey = undefined
-    })
-    return this.#survey
-  }
-
-  /** Returns the identities at an address. A cluster with several members hides those with one. */
-  async #sample(index, heard, signal) {
-    let seen = sighted([], heard)
-    for (let i = 0; i < samples && !signal.aborted; i++) {
-      const { identity, isMute } = await this.#probe(index, probeTimeout, signal)
-      seen = sighted(seen, identity)
-      if (seen.length === 0) return { seen, isMute }
-      const large = seen.find(({ members }) => members > 1)
-      if (large) return { seen: [large] }
-    }
-    return { seen }
-  }
-
-  async #chooseFirst(heard, { signal }) {
-    const sightings = this.names.map(() => [])
-    const pending = new Map(this.names.map((_, i) => [i, this.#sample(i, heard[i], signal).then(r => ({ i, ...r }))]))
-    const isNamed = () => sightings.flat().length > 0
-    let mute = 0
-    while (pending.size > 0) {
-      const { i, seen, isMute } = await Promise.race(pending.values())
-      pending.delete(i)
-      sightings[i] = seen
-      if (isMute) mute++
-      if (seen.some(identity => hasMajority(sightings, identity))) break
-      if (!isNamed() && heard.length === 0 && 2 * mute > sightings.length) break
-    }
-    this.#isMute = !isNamed() && mute > 0
-    this.#use(firstCluster(sightings), sightings)
-    if (this.#cluster || !isNamed()) return
-    const lines = sightings.flatMap((seen, i) => seen.length === 0
-      ? `${this.names[i]} names no cluster`
-      : seen.map(({ cluster, members }) => `${this.names[i]} is in cluster ${cluster} (members: ${members})`))
-    const fix = 'correct the list of nodes, start the missing nodes, or set the cluster ID'
-    return `cannot tell which cluster to use: ${lines.join(', ')}; ${fix}`
-  }
-
-  /** Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it. */
-  async #chooseNext(heard, probes) {
-    const [current, responses, end] = [this.#cluster, this.#responses, performance.now() + silence]
-    const isSilent = () => this.#responses === responses
-    const sightings = await Promise.all(this.names.map(async (_, index) => {
-      let seen = sighted([], heard[index])
-      for (let n = 0; isSilent() && (performance.now() < end || n < samples && seen.length > 0); n++) {
-        seen = sighted(seen, (await this.#probe(index, probeTimeout, probes.signal)).identity)
-        if (isSilent()) await sleep(silence / (2 * samples))
-        else probes.abort()
-      }
-      return seen
-    }))
-    const next = nextCluster(sightings, current, this.#isLocal)
-    if (!isSilent()) this.#calmUntil = performance.now() + calmTime
-    if (!next || !isSilent()) return
-    if (!descends(next, current)) {
-      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
-      this.#held.clear()
-    }
-    this.#use(next, sightings)
-    this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
-  }
-
-  #use(cluster, sightings) {
-    this.#cluster = cluster
-    this.#heard = []
-    for (const identity of sightings.flat()) this.#count(identity)
-  }
-}
-
-const isClusterID = text => typeof text === 'string' && /^[0-9a-f]{32}$/.test(text)
-
-/** Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends new ones. */
-function descends(cluster, old) {
-  if (cluster === old || !isClusterID(cluster) || !isClusterID(old)) return false
-  return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
-}
-
-/** Reports whether a client may switch to a cluster once the current one no longer responds. */
-function mayReplace({ cluster, members }, current, isLocal) {
-  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
-}
-
-/** Returns the cluster that a client starts with, or undefined if none or several qualify. */
-function firstCluster(sightings) {
-  let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
-  if (clusters.length === 0) clusters = clustersIn(sightings, ({ members }) => members >= sightings.length)
-  return only(clusters)
-}
-
-/** Returns the cluster that replaces the current one, or undefined. */
-function nextCluster(sightings, current, isLocal) {
-  const qualifies = identity => mayReplace(identity, current, isLocal)
-  return only(clustersIn(sightings, qualifies)) ??
-    only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
-}
-
-function hasMajority(sightings, { cluster }) {
-  return 2 * sightings.filter(seen => seen.some(other => other.cluster === cluster)).length > sightings.length
-}
-
-const clustersIn = (sightings, test) => [...new Set(sightings.flat().filter(test).map(({ cluster }) => cluster))]
-
-const only = list => list.length === 1 ? list[0] : undefined
-
-/** Adds an identity to a list, unless its node does not know its cluster yet. */
-function sighted(seen, identity) {
-  const isKnown = seen.some(({ cluster, members }) => cluster === identity?.cluster && members === identity.members)
-  return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
-}
-
-/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
-function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
-  if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
-  return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
-}
-
-/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
-const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
-
-function addBounded(set, value) {
-  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
 // ---- marks.cjs ------------------------------------------------------------------------------------------------------
@@ -1454,79 +1595,6 @@ function shorten(response) {
 function declines({ status, headers = [] }) {
   const marks = headers.filter(([name]) => name.toLowerCase() === 'onced-outcome')
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
-}
-
-// ---- nesting.cjs ----------------------------------------------------------------------------------------------------
-//
-// An error speaks only for its own operation.
-//
-// A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
-// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
-// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
-// its call, because unrelated calls can share such a constant.
-
-/** @type {AsyncLocalStorage<Frame>} shared by all copies of this file */
-const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new AsyncLocalStorage()
-
-/** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
-const throwers = new WeakMap()
-
-/** Frame is one run of a user's function, step, lookup, or handler. */
-class Frame {
-  began = ++errorTimes.now
-  /** @type {WeakMap<object, boolean>} true for the errors of its inner calls, and false for those of its own steps */
-  errors = new WeakMap()
-  /** @type {Set<number>} of the former */
-  statuses = new Set()
-  /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
-  lastError
-  /** It is a protected handler without steps, and has not responded yet. */
-  mayHaveEffect = false
-
-  /** @type {(error: any) => boolean} reports whether an error is from an inner call */
-  isInner(error) {
-    if (!speaksForCall(error)) return false
-    return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
-  }
-
-  /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
-  async run(fn, canChange) {
-    this.began = ++errorTimes.now
-    try {
-      return await frames.run(this, fn)
-    } catch (cause) {
-      throw this.isInner(cause) ? Object.assign(outcomeUnknown(canChange), { cause }) : cause
-    }
-  }
-}
-
-/** @type {(error: any) => boolean} The refusal of a guard has its own rules; see afterPossibleEffect. */
-function speaksForCall(error) {
-  if (isGuardRefusal(error)) return false
-  return error instanceof NotExecuted || ['NotExecuted', 'OncedError'].includes(error?.name)
-}
-
-/**
- * Runs a call or a step, and notes the error that leaves it.
- * @param {() => Promise<unknown>} call
- * @param {Frame} [owner] of the step
- * @returns {Promise<unknown>}
- */
-async function noteError(call, owner) {
-  const began = ++errorTimes.now
-  try {
-    return await call()
-  } catch (/** @type {any} */ error) {
-    const outer = frames.getStore()
-    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
-    if (!speaksForCall(error)) throw error
-    const isShared = Number(errorTimes.created.get(error)) < began
-    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
-    outer?.errors.set(error, true)
-    if (owner) owner.errors.set(error, false)
-    else outer?.statuses.add(error.status)
-    throw error
-  }
 }
 
 // ---- fetched.cjs ----------------------------------------------------------------------------------------------------
@@ -2415,6 +2483,7 @@ class Operation {
   /** @type {(cause: any) => Promise<unknown>} gives up a reservation before the start, and returns the error for the caller */
   async abandon(cause) {
     this.record({ outcome: 'not-executed' })
+    if (cause.detail?.endsWith('nothing was started')) return cause
     return new OncedError('unavailable', `nothing was started: ${cause.message}`)
   }
 
@@ -2948,7 +3017,7 @@ const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated',
 function errorResponse(error) {
   if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
   if (isClusterProblem(error)) {
-    console.error('onced: a request has failed:', String(error))
+    if (shouldLog(error)) console.error('onced: a request has failed:', String(error))
     error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
   }
   const { body, ...init } = problem(error)
@@ -2964,7 +3033,7 @@ function errorResponse(error) {
 /** Returns the response for an error before the handler has started. */
 function refusal(error, req, log) {
   if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
-  log.error('onced: a request was refused because its key could not be reserved:', error)
+  if (shouldLog(error)) log.error('onced: a request was refused because its key could not be reserved:', error)
   const detail = 'the idempotency key could not be reserved, so nothing was started'
   return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
 }
@@ -4332,6 +4401,7 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
+  #outage
   #batches = new Batches(
     () => this.#binding.enforcedAt(this.#current),
     (body, limit) => this.#sendBatch(body, limit),
@@ -4349,6 +4419,7 @@ class Client {
     Object.assign(this, { timeout, onUnknown })
     const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
     this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
+    this.#outage = new Outage(this.#binding)
   }
 
   /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
@@ -4452,6 +4523,7 @@ class Client {
     for (const poller of pollersOf(this)) poller.stop()
     await awaitCalls(this)
     await Promise.all(this.#cancels)
+    this.#outage.probes.abort()
     for (const agent of this.#agents) agent.destroy()
   }
 
@@ -4574,8 +4646,16 @@ class Client {
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
       if (error) throw Object.assign(error, { uncertain })
-      uncertain ||= !result.unsent
+      const refused = result.json?.refused
+      if (!refused) uncertain ||= !result.unsent
       reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (refusalReason(result.json)) {
+        const isFinal = refused !== 'no_leader' || await within(deadline - performance.now(), this.#outage.isTotal(node, nodes))
+        // Another call may have switched to a node before it was known to be down.
+        if (this.#outage.down[this.#current]) this.#current = node.index
+        if (isFinal) throw turnedAway(result.json, uncertain)
+        if (nodes.length === 1) continue // The other nodes behind a load balancer need no pause.
+      }
       if (result.json?.retry === 'stop') foreign = reason
       if (result.refusal) {
         if (this.clusterId && result.refusal.identity.cluster) foreign = reason
@@ -4589,9 +4669,10 @@ class Client {
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
       if (this.nodes.length > 1 && this.#current === node.index) {
-        this.#current = (node.index + 1) % this.nodes.length
-        if (!background) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1 && !background) { // Developers need the error early.
+        do this.#current = (this.#current + 1) % nodes.length
+        while (this.#outage.down[this.#current] && this.#current !== node.index)
+        if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
+      } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
         const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
         this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
@@ -7795,4 +7876,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.adc3d81d28cebf64')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.f80946ce7404034d')] ??= module.exports

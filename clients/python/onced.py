@@ -292,6 +292,7 @@ class OncedError(Exception):
 
     final = False  # A node has refused the call, so it must not be repeated.
     uncertain = False  # The call may have taken effect in spite of the error.
+    _refused = None  # why a node has turned a new key away
 
     def __init__(self, code, detail, *, retry=None, retry_after=None, record=None):
         if isinstance(detail, dict) and detail.keys() >= {"code", "detail", "retry"}:  # the args of another error
@@ -887,6 +888,84 @@ class _Incoming:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# An error speaks only for its own operation.
+#
+# A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before. Two
+# things reveal where it comes from: the context, and the time at which it has left its call. A thread or a queue can lose
+# the context. The time proves less for an error that is older than its call, because unrelated calls can share a constant.
+
+_current: contextvars.ContextVar[Any] = contextvars.ContextVar("onced_operation", default=None)
+_frame: contextvars.ContextVar[_Frame | None] = contextvars.ContextVar("onced_frame", default=None)
+
+
+def _is_nested() -> bool:
+    """Reports whether the caller is inside protected code, whose outcome would be unknown if the call failed."""
+    operation = _current.get()  # A named operation is already current during its own reserve.
+    return bool(_frame.get() or getattr(operation, "token", 0) or getattr(operation, "is_nested", False))
+
+
+class _Frame:
+    """One run of a user's function, step, lookup, or handler. That of a handler is found through _current."""
+
+    def __init__(self) -> None:
+        self.began = next(_ticks)
+        self.inner = weakref.WeakValueDictionary[int, BaseException]()  # the errors of its inner calls, by their id
+        self.statuses: set[int] = set()  # of these errors
+        self.last_error: BaseException | None = None  # of a handler's inner call, which can be the refusal of a guard
+        self.own: list[BaseException] = []  # the errors of its steps
+
+    def __enter__(self) -> None:
+        self.began = next(_ticks)
+        self.outer = _frame.get()
+        _frame.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        _frame.set(self.outer)
+
+    def is_inner(self, error: BaseException) -> bool:
+        """Reports whether an error is from an inner call, which can have run in a pool of processes."""
+        if error in self.own:
+            return False
+        process, left = vars(error).get("_onced_left", (os.getpid(), 0))
+        return id(error) in self.inner or left > self.began or process != os.getpid()
+
+
+class _NotingError:
+    """Surrounds a call, or a step of owner, and notes the error that leaves it. A guard's refusal has its own rules."""
+
+    def __init__(self, owner: _Frame | None = None) -> None:
+        self.owner = owner
+
+    def __enter__(self) -> None:
+        self.began = next(_ticks)
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if not isinstance(error, (NotExecuted, OncedError)):
+            return
+        if handler := _current.get():
+            handler.watch.last_error = error
+            is_conflict = isinstance(error, OncedError) and error.code == "idempotency_conflict"
+            if is_conflict and vars(error)["record"].get("key", "") == getattr(handler, "key", None):
+                handler.client.log.warning("a handler has called onced with the key of its own request; take the middleware off this route")
+        if _is_guard_refusal(error):
+            return
+        fields = vars(error)
+        process, left = fields.get("_onced_left", (os.getpid(), 0))
+        if _created.get(id(error), self.began) >= self.began or process != os.getpid():
+            left = next(_ticks)
+        elif threading.current_thread() is not threading.main_thread():  # It can work for any code that began earlier.
+            left = max(left, self.began)
+        fields["_onced_left"] = os.getpid(), left
+        if self.owner:
+            self.owner.own.append(error)
+        for outer in _frame.get(), handler and handler.watch:
+            if outer and outer is not self.owner:
+                outer.inner[id(error)] = error
+                if isinstance(error, OncedError):
+                    outer.statuses.add(error.status)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Calls to the nodes.
 
 
@@ -920,6 +999,7 @@ class _Node:
         host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
         self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
         self.alone_until = 0.0  # A batch has failed.
+        self.watch = None  # see _outage.py
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
@@ -995,6 +1075,9 @@ def _error_of(status: int, body: dict) -> OncedError:
     detail = body.get("detail") or f"unexpected response with status {status}"
     error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
     error.final = code != "unavailable" or 400 <= status < 500 and bool(body)  # also a code of a newer release
+    error._refused = body.get("refused")
+    if error._refused and error._refused != "no_leader":
+        error.final = not _is_nested()
     return error
 
 
@@ -1109,7 +1192,7 @@ class _Member:
         if type(self.scope) is not str or not isinstance(self.key, str):
             return False  # JSON and a URL spell an enum differently, so its retry would miss the record.
         if "tenant" in self.fields:
-            return False  # Only a batch would accept this mistake.
+            return False  # A batch would ignore this mistake.
         return self.call in _MAX_MEMBER_BYTES and min(self.timeout, self.fields.get("lease") or 30) >= _MIN_TIMEOUT
 
     def decide(self, expected: str) -> dict[str, Any] | None:
@@ -1121,9 +1204,9 @@ class _Member:
         if status < 300 and expected in result:
             return result
         error = _error_of(status, result)
-        self.uncertain = not error.final
+        self.uncertain = not error.final and not error._refused
         must_wait = self.may_wait and status == 409 and error.retry == "same_key"  # A batch cannot do that.
-        if error.final and not must_wait and status != 400:  # A call can be invalid only as part of a batch.
+        if error.final and not must_wait and status != 400:  # It may be invalid only because it is in a batch.
             raise error
         return None
 
@@ -1824,78 +1907,6 @@ class _Callbacks:
             future.add_done_callback(lambda _: self.overdue.pop(subject, None))
             raise TimeoutError(f"the function did not return within {limit:g} seconds")
         return future.result()
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# An error speaks only for its own operation.
-#
-# A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before. Two
-# things reveal where it comes from: the context, and the time at which it has left its call. A thread or a queue can lose
-# the context. The time proves less for an error that is older than its call, because unrelated calls can share a constant.
-
-_current: contextvars.ContextVar[Any] = contextvars.ContextVar("onced_operation", default=None)
-_frame: contextvars.ContextVar[_Frame | None] = contextvars.ContextVar("onced_frame", default=None)
-
-
-class _Frame:
-    """One run of a user's function, step, lookup, or handler. That of a handler is found through _current."""
-
-    def __init__(self) -> None:
-        self.began = next(_ticks)
-        self.inner = weakref.WeakValueDictionary[int, BaseException]()  # the errors of its inner calls, by their id
-        self.statuses: set[int] = set()  # of these errors
-        self.last_error: BaseException | None = None  # of a handler's inner call, which can be the refusal of a guard
-        self.own: list[BaseException] = []  # the errors of its steps
-
-    def __enter__(self) -> None:
-        self.began = next(_ticks)
-        self.outer = _frame.get()
-        _frame.set(self)
-
-    def __exit__(self, *_: object) -> None:
-        _frame.set(self.outer)
-
-    def is_inner(self, error: BaseException) -> bool:
-        """Reports whether an error is from an inner call, which can have run in a pool of processes."""
-        if error in self.own:
-            return False
-        process, left = vars(error).get("_onced_left", (os.getpid(), 0))
-        return id(error) in self.inner or left > self.began or process != os.getpid()
-
-
-class _NotingError:
-    """Surrounds a call, or a step of owner, and notes the error that leaves it. A guard's refusal has its own rules."""
-
-    def __init__(self, owner: _Frame | None = None) -> None:
-        self.owner = owner
-
-    def __enter__(self) -> None:
-        self.began = next(_ticks)
-
-    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        if not isinstance(error, (NotExecuted, OncedError)):
-            return
-        if handler := _current.get():
-            handler.watch.last_error = error
-            is_conflict = isinstance(error, OncedError) and error.code == "idempotency_conflict"
-            if is_conflict and vars(error)["record"].get("key", "") == getattr(handler, "key", None):
-                handler.client.log.warning("a handler has called onced with the key of its own request; take the middleware off this route")
-        if _is_guard_refusal(error):
-            return
-        fields = vars(error)
-        process, left = fields.get("_onced_left", (os.getpid(), 0))
-        if _created.get(id(error), self.began) >= self.began or process != os.getpid():
-            left = next(_ticks)
-        elif threading.current_thread() is not threading.main_thread():  # It can work for any code that began earlier.
-            left = max(left, self.began)
-        fields["_onced_left"] = os.getpid(), left
-        if self.owner:
-            self.owner.own.append(error)
-        for outer in _frame.get(), handler and handler.watch:
-            if outer and outer is not self.owner:
-                outer.inner[id(error)] = error
-                if isinstance(error, OncedError):
-                    outer.statuses.add(error.status)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -4256,6 +4267,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             _current.set(outer)
 
     def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        self.is_nested = _is_nested()
         with self.as_current():  # The lookup of the order can need the account.
             return super().reserve(wait)
 
@@ -5402,6 +5414,66 @@ def _drain_at_exit() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Decides when a call gives up after a node has turned its key away (section 3.8 of the specification).
+#
+# A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or is
+# down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+
+_WATCH_PAUSE = 0.3  # seconds
+_WATCH_PROBES = 200  # The limit ends the watch of a client that nobody uses.
+
+
+class _NodeWatch(threading.Thread):
+    """Probes a node until it responds. In a forked process, it is not alive."""
+
+    is_down = False
+
+    def __init__(self, binding: _Binding, node: _Node) -> None:
+        super().__init__(daemon=True)
+        self.binding, self.node = binding, node
+        self.known = threading.Event()  # is set after the first probe
+        try:
+            self.start()
+        except RuntimeError:  # The process has too many threads, so the call tries the node itself.
+            self.known.set()
+
+    def run(self) -> None:
+        for _ in range(_WATCH_PROBES):
+            seen: list[Any] = []
+            self.is_down = not self.binding.look(self.node, seen) and not seen
+            self.known.set()
+            time.sleep(_WATCH_PAUSE)
+            if not self.is_down:
+                return
+
+
+def _is_down(node: _Node) -> bool:
+    return bool(node.watch and node.watch.is_alive() and node.watch.is_down)
+
+
+def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:
+    """Reports whether a call ends. refusals has the index of a node for each no_leader."""
+    if len(nodes) == 1:  # A load balancer can pick another node.
+        return len(refusals) >= _SAMPLES
+    others = [node for index, node in enumerate(nodes) if index not in refusals]
+    for node in others:
+        if not node.watch or not node.watch.is_alive():
+            node.watch = _NodeWatch(binding, node)
+    for node in others:
+        node.watch.known.wait(deadline - time.monotonic())
+    return all(map(_is_down, others))
+
+
+_refusal_logged_at = [0]  # in seconds
+
+
+def _should_log(error: OncedError) -> bool:
+    """Keys that are turned away get one line per second."""
+    last, _refusal_logged_at[0] = _refusal_logged_at[0], int(time.monotonic())
+    return not error._refused or last != _refusal_logged_at[0]
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The warning about parts of a request that its fingerprint misses. An error would break working programs.
 
 _warned_types: set[type] = set()
@@ -6141,6 +6213,7 @@ class Client:
         deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
+        refusals = []  # the nodes that have said no_leader
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
         for attempt in itertools.count():
@@ -6175,10 +6248,20 @@ class Client:
                 error = OncedError("unavailable", f"{cause}; set ONCED_CA to the authority of the node's certificate")
             except (OSError, http.client.HTTPException) as cause:
                 error = OncedError("unavailable", str(cause) or type(cause).__name__)
+            if error._refused == "no_leader" and not _is_nested():
+                refusals.append(index)
+                error.final = _is_total_outage(binding, self.nodes, refusals, deadline)
+                if count == 1 and not error.final:
+                    continue  # The other nodes behind a load balancer need no pause.
+                if error.final:  # Another call may have switched to a node before it was known to be down.
+                    self._current = index
+                # The nodes that are down come after the next try of this one.
+                pause_until.update({i: time.monotonic() + 2 for i in range(count) if _is_down(self.nodes[i])})
             if error.final:
                 self._down_until = 0.0
                 error.uncertain = uncertain
                 raise error
+            sent = sent and not error._refused
             uncertain, node.trusted_until = uncertain or sent, 0.0
             if isinstance(error, _OtherCluster) and named != binding.name():
                 problems, pause_until, foreign = {}, {}, {}  # The earlier tries were meant for another cluster.
@@ -6189,10 +6272,11 @@ class Client:
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
-                self._current = (index + 1) % count
-                if not quiet:
+                others = ((index + i) % count for i in range(1, count))
+                self._current = next((i for i in others if not _is_down(self.nodes[i])), index)
+                if not quiet and _should_log(error):
                     self.log.warning("a node failed; continuing with the next one: %s", problems[index])
-            elif attempt == 0 and not self._down_until and not quiet:
+            elif attempt == 0 and not self._down_until and not quiet and _should_log(error):
                 self.log.warning("a node failed; trying again: %s", problems[index])
         if (problems or undecided) and not quiet:
             self._down_until = time.monotonic() + CALL_TIMEOUT
@@ -6803,7 +6887,8 @@ def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
     if not isinstance(error, OncedError):
         raise error
     if error.code == "unavailable" or error.final and error.code in ("unauthenticated", "forbidden"):
-        logging.getLogger("onced").error("a request failed, because a call to the cluster did: %s", error)
+        if _should_log(error):
+            logging.getLogger("onced").error("a request failed, because a call to the cluster did: %s", error)
         error = OncedError("unavailable", "the request cannot be processed now; send it again with the same key",
                            retry_after=error.retry_after or 1)
     headers, body = _problem_response(error)
@@ -7200,7 +7285,8 @@ class _Middleware:
     def refuse_reserve(self, error: OncedError, request: Request | None = None) -> _Reply:
         """Hides problems between this service and its cluster, because clients cannot do anything about them."""
         if error.code in ("unauthenticated", "forbidden", "unavailable"):
-            self.log.error("a request was refused, because its key could not be reserved: %s", error)
+            if _should_log(error):
+                self.log.error("a request was refused, because its key could not be reserved: %s", error)
             error = OncedError("unavailable", "the idempotency key could not be reserved, so nothing was started",
                                retry_after=error.retry_after or 1)
         return self.refuse(error, request=request)

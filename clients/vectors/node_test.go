@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -106,7 +107,7 @@ type cluster struct {
 func (n *cluster) start(t *testing.T, down int) (nodes []string) {
 	for i := range 3 {
 		if i < down {
-			nodes = append(nodes, "http://127.0.0.1:1")
+			nodes = append(nodes, "http://127.0.0.1:"+strconv.Itoa(1+i))
 			continue
 		}
 		server := httptest.NewServer(n)

@@ -8,6 +8,7 @@ const { AsyncResource } = require('node:async_hooks')
 const { scheduler } = require('node:timers/promises')
 const { accountOf, errorOf, tenantOf } = require('./api.cjs')
 const { within } = require('./limits.cjs')
+const { refusalReason, turnedAway } = require('./outage.cjs')
 
 /** @typedef {{ json?: any, uncertain?: boolean }} Share a call's result in a batch, or whether it may have been sent */
 /** @typedef {{ key: string, text: string, resolve(share: Share): void }} Member */
@@ -110,7 +111,9 @@ class Batches {
     const isValid = isComplete && members.every(({ key }, i) => results[i] && (results[i].key ?? key) === key) // A replay has no key.
     if (isValid) return results.map(json => ({ json }))
     this.#pausedUntil = performance.now() + batchPause
-    this.warn(`onced: a batch failed; sending its calls one by one: /v1/batch: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    try {
+      this.warn(`onced: a batch failed; sending its calls one by one: /v1/batch: ${error ?? json?.detail ?? `unexpected response with status ${status}`}`)
+    } catch { /* No caller could receive the error of the log, and the members must go on. */ }
     return members.map(() => ({ uncertain: !unsent }))
   }
 }
@@ -126,6 +129,8 @@ function readShare(share, isValid, wait) {
   if (!share.json) return share
   const { status, ...result } = share.json
   if (status < 300 && isValid(result)) return { result }
+  if (refusalReason(result) && result.refused !== 'no_leader') throw turnedAway(result, false)
+  if (result.refused) return {}
   const error = errorOf({ status, json: result })
   const mayWait = wait > 0 && status === 409 && result.retry === 'same_key'
   if (!error || mayWait || result.code === 'invalid_request') return { uncertain: !error }

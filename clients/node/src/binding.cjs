@@ -72,7 +72,7 @@ class Binding {
     const address = this.#addresses[index]
     const named = request.headers['onced-cluster']
     if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
-      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout), request.signal)
+      const { identity, error } = await this.probe(index, Math.min(timeout, tryTimeout), request.signal)
       if (error) return { error, unsent: true }
       address.isForeign = Boolean(identity) && identity.cluster !== named
       if (address.isForeign) return this.#refusal(named, identity, true)
@@ -132,7 +132,7 @@ class Binding {
   }
 
   /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
-  async #probe(index, timeout, signal) {
+  async probe(index, timeout, signal) {
     let status
     for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
       const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
@@ -164,7 +164,7 @@ class Binding {
   async #sample(index, heard, signal) {
     let seen = sighted([], heard)
     for (let i = 0; i < samples && !signal.aborted; i++) {
-      const { identity, isMute } = await this.#probe(index, probeTimeout, signal)
+      const { identity, isMute } = await this.probe(index, probeTimeout, signal)
       seen = sighted(seen, identity)
       if (seen.length === 0) return { seen, isMute }
       const large = seen.find(({ members }) => members > 1)
@@ -203,7 +203,7 @@ class Binding {
     const sightings = await Promise.all(this.names.map(async (_, index) => {
       let seen = sighted([], heard[index])
       for (let n = 0; isSilent() && (performance.now() < end || n < samples && seen.length > 0); n++) {
-        seen = sighted(seen, (await this.#probe(index, probeTimeout, probes.signal)).identity)
+        seen = sighted(seen, (await this.probe(index, probeTimeout, probes.signal)).identity)
         if (isSilent()) await sleep(silence / (2 * samples))
         else probes.abort()
       }
@@ -281,4 +281,4 @@ function addBounded(set, value) {
   if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
-module.exports = { Binding, addBounded, identityOf, reservationOf, unknownCluster }
+module.exports = { Binding, addBounded, identityOf, probeTimeout, reservationOf, samples, unknownCluster }

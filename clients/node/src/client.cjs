@@ -15,6 +15,7 @@ const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./lim
 const { registerOperation } = require('./named.cjs')
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
+const { Outage, refusalReason, turnedAway } = require('./outage.cjs')
 const { awaitCalls } = require('./running.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { readSubject, subjectFields } = require('./subject.cjs')
@@ -35,6 +36,7 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
+  #outage
   #batches = new Batches(
     () => this.#binding.enforcedAt(this.#current),
     (body, limit) => this.#sendBatch(body, limit),
@@ -52,6 +54,7 @@ class Client {
     Object.assign(this, { timeout, onUnknown })
     const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
     this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
+    this.#outage = new Outage(this.#binding)
   }
 
   /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
@@ -155,6 +158,7 @@ class Client {
     for (const poller of pollersOf(this)) poller.stop()
     await awaitCalls(this)
     await Promise.all(this.#cancels)
+    this.#outage.probes.abort()
     for (const agent of this.#agents) agent.destroy()
   }
 
@@ -277,8 +281,16 @@ class Client {
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
       if (error) throw Object.assign(error, { uncertain })
-      uncertain ||= !result.unsent
+      const refused = result.json?.refused
+      if (!refused) uncertain ||= !result.unsent
       reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (refusalReason(result.json)) {
+        const isFinal = refused !== 'no_leader' || await within(deadline - performance.now(), this.#outage.isTotal(node, nodes))
+        // Another call may have switched to a node before it was known to be down.
+        if (this.#outage.down[this.#current]) this.#current = node.index
+        if (isFinal) throw turnedAway(result.json, uncertain)
+        if (nodes.length === 1) continue // The other nodes behind a load balancer need no pause.
+      }
       if (result.json?.retry === 'stop') foreign = reason
       if (result.refusal) {
         if (this.clusterId && result.refusal.identity.cluster) foreign = reason
@@ -292,9 +304,10 @@ class Client {
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
       if (this.nodes.length > 1 && this.#current === node.index) {
-        this.#current = (node.index + 1) % this.nodes.length
-        if (!background) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1 && !background) { // Developers need the error early.
+        do this.#current = (this.#current + 1) % nodes.length
+        while (this.#outage.down[this.#current] && this.#current !== node.index)
+        if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
+      } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
         const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
         this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)

@@ -106,6 +106,7 @@ class Operation {
   /** @type {(cause: any) => Promise<unknown>} gives up a reservation before the start, and returns the error for the caller */
   async abandon(cause) {
     this.record({ outcome: 'not-executed' })
+    if (cause.detail?.endsWith('nothing was started')) return cause
     return new OncedError('unavailable', `nothing was started: ${cause.message}`)
   }
 

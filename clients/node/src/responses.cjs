@@ -11,6 +11,7 @@ const { OncedError, codes, isGuardCode } = require('./errors.cjs')
 const { maxDecoded } = require('./limits.cjs')
 const { declines, passedMark } = require('./marks.cjs')
 const { frames, throwers } = require('./nesting.cjs')
+const { shouldLog } = require('./outage.cjs')
 const { isNavigation, pageOf } = require('./pages.cjs')
 const { headerLines } = require('./request.cjs')
 
@@ -113,7 +114,7 @@ const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated',
 function errorResponse(error) {
   if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
   if (isClusterProblem(error)) {
-    console.error('onced: a request has failed:', String(error))
+    if (shouldLog(error)) console.error('onced: a request has failed:', String(error))
     error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
   }
   const { body, ...init } = problem(error)
@@ -129,7 +130,7 @@ function errorResponse(error) {
 /** Returns the response for an error before the handler has started. */
 function refusal(error, req, log) {
   if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
-  log.error('onced: a request was refused because its key could not be reserved:', error)
+  if (shouldLog(error)) log.error('onced: a request was refused because its key could not be reserved:', error)
   const detail = 'the idempotency key could not be reserved, so nothing was started'
   return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
 }

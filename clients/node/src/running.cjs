@@ -55,4 +55,4 @@ async function awaitCalls(owner) {
   }
 }
 
-module.exports = { awaitCalls, runInside, trackCall }
+module.exports = { awaitCalls, enclosingCalls, runInside, trackCall }

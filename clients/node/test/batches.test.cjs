@@ -119,6 +119,24 @@ describe('batches', { timeout: 120_000 }, () => {
     assert.deepEqual(batches.sort(), [held.slice(0, 2), keys.slice(0, 2)].sort())
   })
 
+  for (const [refused, code, singles] of [['overload', 'unavailable', 0], ['no_leader', 'ok', 2]]) {
+    it(`neither cancels nor pauses after the refusal ${refused}`, async t => {
+      const { client, other, proxy, reserveAll, together } = await setUp(t)
+      proxy.onBatch = ({ json }) => json.results.fill({ status: 503, code: 'unavailable', refused })
+      assert.deepEqual(await together(() => newKeys(2).map(key => codeOf(client.reserve(key)))), [code, code])
+      proxy.onBatch = () => {}
+      await reserveAll(newKeys(2))
+      await client.close()
+      assert.deepEqual([proxy.batches.length, proxy.singles.length, other.singles], [2, singles, []])
+    })
+  }
+
+  it('goes on if the log throws after a failed batch', async t => {
+    const { proxy, reserveAll } = await setUp(t, { log: { warn: assert.fail } })
+    proxy.onBatch = response => { response.status = 404 }
+    assert.equal((await reserveAll(newKeys(2))).length, 2)
+  })
+
   it('gathers calls over several turns of the event loop', async t => {
     const { client, proxy, together } = await setUp(t)
     let turn = Promise.resolve()

@@ -94,6 +94,13 @@ class Case(unittest.TestCase):
 
 
 class Threads(Case):
+    def test_a_key_that_is_turned_away_is_not_sent_again(self):
+        self.gather(3)
+        self.on_batch = change_results(lambda _: [{"status": 503, "code": "unavailable", "refused": "overload"}] * 3)
+        errors = [call.exception() for call in [self.reserve(key) for key in KEYS]]
+        self.assertEqual([(error.code, error.uncertain) for error in errors], [("unavailable", False)] * 3)
+        self.assertEqual((self.sent, self.client.nodes[0].alone_until), (["batch"], 0))
+
     def test_only_concurrent_calls_gather(self):
         with mock.patch.object(BATCHES._Batch, "gather", autospec=True, side_effect=BATCHES._Batch.gather) as gather:
             for key in "vwxyz":

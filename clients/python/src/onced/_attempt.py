@@ -24,6 +24,7 @@ from ._errors import OncedError
 from ._forks import _freed_in_children
 from ._hooks import _current
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
+from ._nesting import _is_nested
 from ._operation import Operation
 from ._responses import _decode_response, _encode_response
 from ._results import _store_result, _stored_result
@@ -100,6 +101,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             _current.set(outer)
 
     def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        self.is_nested = _is_nested()
         with self.as_current():  # The lookup of the order can need the account.
             return super().reserve(wait)
 

@@ -91,7 +91,7 @@ class _Member:
         if type(self.scope) is not str or not isinstance(self.key, str):
             return False  # JSON and a URL spell an enum differently, so its retry would miss the record.
         if "tenant" in self.fields:
-            return False  # Only a batch would accept this mistake.
+            return False  # A batch would ignore this mistake.
         return self.call in _MAX_MEMBER_BYTES and min(self.timeout, self.fields.get("lease") or 30) >= _MIN_TIMEOUT
 
     def decide(self, expected: str) -> dict[str, Any] | None:
@@ -103,9 +103,9 @@ class _Member:
         if status < 300 and expected in result:
             return result
         error = _error_of(status, result)
-        self.uncertain = not error.final
+        self.uncertain = not error.final and not error._refused
         must_wait = self.may_wait and status == 409 and error.retry == "same_key"  # A batch cannot do that.
-        if error.final and not must_wait and status != 400:  # A call can be invalid only as part of a batch.
+        if error.final and not must_wait and status != 400:  # It may be invalid only because it is in a batch.
             raise error
         return None
 

@@ -30,11 +30,12 @@ from ._labels import _explain_old_node, _with_label_fields
 from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
 from ._named import NamedOperation, _Registration
-from ._nesting import _NotingError
+from ._nesting import _is_nested, _NotingError
 from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
 from ._orders import Pays
+from ._outage import _is_down, _is_total_outage, _should_log
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
@@ -269,6 +270,7 @@ class Client:
         deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
+        refusals = []  # the nodes that have said no_leader
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
         for attempt in itertools.count():
@@ -303,10 +305,20 @@ class Client:
                 error = OncedError("unavailable", f"{cause}; set ONCED_CA to the authority of the node's certificate")
             except (OSError, http.client.HTTPException) as cause:
                 error = OncedError("unavailable", str(cause) or type(cause).__name__)
+            if error._refused == "no_leader" and not _is_nested():
+                refusals.append(index)
+                error.final = _is_total_outage(binding, self.nodes, refusals, deadline)
+                if count == 1 and not error.final:
+                    continue  # The other nodes behind a load balancer need no pause.
+                if error.final:  # Another call may have switched to a node before it was known to be down.
+                    self._current = index
+                # The nodes that are down come after the next try of this one.
+                pause_until.update({i: time.monotonic() + 2 for i in range(count) if _is_down(self.nodes[i])})
             if error.final:
                 self._down_until = 0.0
                 error.uncertain = uncertain
                 raise error
+            sent = sent and not error._refused
             uncertain, node.trusted_until = uncertain or sent, 0.0
             if isinstance(error, _OtherCluster) and named != binding.name():
                 problems, pause_until, foreign = {}, {}, {}  # The earlier tries were meant for another cluster.
@@ -317,10 +329,11 @@ class Client:
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
-                self._current = (index + 1) % count
-                if not quiet:
+                others = ((index + i) % count for i in range(1, count))
+                self._current = next((i for i in others if not _is_down(self.nodes[i])), index)
+                if not quiet and _should_log(error):
                     self.log.warning("a node failed; continuing with the next one: %s", problems[index])
-            elif attempt == 0 and not self._down_until and not quiet:
+            elif attempt == 0 and not self._down_until and not quiet and _should_log(error):
                 self.log.warning("a node failed; trying again: %s", problems[index])
         if (problems or undecided) and not quiet:
             self._down_until = time.monotonic() + CALL_TIMEOUT

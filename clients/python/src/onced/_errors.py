@@ -48,6 +48,7 @@ class OncedError(Exception):
 
     final = False  # A node has refused the call, so it must not be repeated.
     uncertain = False  # The call may have taken effect in spite of the error.
+    _refused = None  # why a node has turned a new key away
 
     def __init__(self, code, detail, *, retry=None, retry_after=None, record=None):
         if isinstance(detail, dict) and detail.keys() >= {"code", "detail", "retry"}:  # the args of another error

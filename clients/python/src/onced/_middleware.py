@@ -25,6 +25,7 @@ from ._noorder import _find_without_order
 from ._observe import _Observation, _Observer
 from ._operation import Operation
 from ._orders import _Order, _call_in_loop
+from ._outage import _should_log
 from ._pages import _is_navigation, _page
 from ._patterns import _Patterns, _is_success
 from ._policy import _check_payment_options, _middleware_policy
@@ -403,7 +404,8 @@ class _Middleware:
     def refuse_reserve(self, error: OncedError, request: Request | None = None) -> _Reply:
         """Hides problems between this service and its cluster, because clients cannot do anything about them."""
         if error.code in ("unauthenticated", "forbidden", "unavailable"):
-            self.log.error("a request was refused, because its key could not be reserved: %s", error)
+            if _should_log(error):
+                self.log.error("a request was refused, because its key could not be reserved: %s", error)
             error = OncedError("unavailable", "the idempotency key could not be reserved, so nothing was started",
                                retry_after=error.retry_after or 1)
         return self.refuse(error, request=request)

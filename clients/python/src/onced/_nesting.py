@@ -19,6 +19,12 @@ _current: contextvars.ContextVar[Any] = contextvars.ContextVar("onced_operation"
 _frame: contextvars.ContextVar[_Frame | None] = contextvars.ContextVar("onced_frame", default=None)
 
 
+def _is_nested() -> bool:
+    """Reports whether the caller is inside protected code, whose outcome would be unknown if the call failed."""
+    operation = _current.get()  # A named operation is already current during its own reserve.
+    return bool(_frame.get() or getattr(operation, "token", 0) or getattr(operation, "is_nested", False))
+
+
 class _Frame:
     """One run of a user's function, step, lookup, or handler. That of a handler is found through _current."""
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from ._errors import OncedError, _GuardInside, _is_guard_refusal
 from ._nesting import _current
 from ._operation import Operation
+from ._outage import _should_log
 
 
 def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
@@ -19,7 +20,8 @@ def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
     if not isinstance(error, OncedError):
         raise error
     if error.code == "unavailable" or error.final and error.code in ("unauthenticated", "forbidden"):
-        logging.getLogger("onced").error("a request failed, because a call to the cluster did: %s", error)
+        if _should_log(error):
+            logging.getLogger("onced").error("a request failed, because a call to the cluster did: %s", error)
         error = OncedError("unavailable", "the request cannot be processed now; send it again with the same key",
                            retry_after=error.retry_after or 1)
     headers, body = _problem_response(error)

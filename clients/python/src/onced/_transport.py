@@ -17,6 +17,7 @@ from ._durations import _DURATIONS, _seconds
 from ._errors import CODES, OncedError
 from ._exchange import _Incoming, _request_bytes
 from ._limits import MAX_IDLE
+from ._nesting import _is_nested
 
 
 def _tls_context() -> ssl.SSLContext:
@@ -49,6 +50,7 @@ class _Node:
         host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
         self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
         self.alone_until = 0.0  # A batch has failed.
+        self.watch = None  # see _outage.py
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
@@ -124,6 +126,9 @@ def _error_of(status: int, body: dict) -> OncedError:
     detail = body.get("detail") or f"unexpected response with status {status}"
     error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
     error.final = code != "unavailable" or 400 <= status < 500 and bool(body)  # also a code of a newer release
+    error._refused = body.get("refused")
+    if error._refused and error._refused != "no_leader":
+        error.final = not _is_nested()
     return error
 
 

@@ -11,7 +11,7 @@ import java.util.stream.Stream;
 
 /** Ties a client to one cluster, because another one would run its keys again. The rules are in docs/clients.md. */
 final class Binding {
-    private static final int SAMPLES = 8; // of an address, which can be a load balancer with a stray node
+    static final int SAMPLES = 8; // of an address, which can be a load balancer with a stray node
     private static final Duration SILENCE = Duration.ofSeconds(2);
 
     private final List<URI> nodes;
@@ -69,7 +69,7 @@ final class Binding {
     }
 
     /** Makes a call that every node refuses. The node names its cluster, and closes the connection. */
-    private Reply probe(URI node) throws InterruptedException {
+    Reply probe(URI node) throws InterruptedException {
         return transport.send(node, "unknown", new Key("-", "", null), "renew", "{}", SILENCE.toMillis());
     }
 

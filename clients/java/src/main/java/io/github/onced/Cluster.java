@@ -19,6 +19,7 @@ final class Cluster {
     private final List<URI> nodes;
     private final Binding binding;
     private final AtomicInteger preferred = new AtomicInteger();
+    private final Outage outage = new Outage();
 
     Cluster(List<URI> nodes, Binding binding, Duration timeout) {
         this.nodes = nodes;
@@ -75,6 +76,7 @@ final class Cluster {
     private Reply send(Key key, String action, ObjectNode body, Duration limit, AtomicBoolean unsure) {
         Deadline deadline = Deadline.after(limit);
         Map<URI, String> failures = new TreeMap<>();
+        List<URI> refusals = new ArrayList<>(); // the nodes that have said no_leader
         int first = preferred.get();
         try {
             for (int tries = 0; tries == 0 || !deadline.hasPassed(); tries++) {
@@ -83,15 +85,30 @@ final class Cluster {
                 // A node that hangs must leave time for those that have not been tried.
                 long share = deadline.millis() / (tries < nodes.size() - 1 ? 2 : 1);
                 long millis = Math.max(Math.min(share, TRY_MILLIS), 50);
-                Reply reply = binding.send(nodes.get(index), key, action, body.toString(), millis);
+                URI node = nodes.get(index);
+                // A holder tries every node, and so does a reserve after its first round.
+                if (action.equals("reserve") && tries < nodes.size() && outage.down.contains(node)) {
+                    continue;
+                }
+                Reply reply = binding.send(node, key, action, body.toString(), millis);
                 if (reply.accepts(action)) {
                     return reply;
                 }
                 reply.throwRefusal();
+                String refused = reply.json().path("refused").asText();
+                if (!refused.isEmpty() && !Operation.NESTED.get()) {
+                    refusals.add(node);
+                    if (!refused.equals("no_leader") || outage.isTotal(binding, nodes, refusals)) {
+                        throw new OncedException("unavailable", Retry.SAME_KEY, reply.detail(), null, reply.json());
+                    }
+                    if (nodes.size() == 1) { // The other nodes behind a load balancer need no pause.
+                        continue;
+                    }
+                }
                 unsure.compareAndSet(false, !reply.hadNoEffect());
                 preferred.compareAndSet(index, (index + 1) % nodes.size());
-                if (failures.putIfAbsent(nodes.get(index), reply.detail()) == null) {
-                    Onced.LOG.log(Level.WARNING, "a call to " + nodes.get(index) + " failed: " + reply.detail());
+                if (failures.putIfAbsent(node, reply.detail()) == null && refused.isEmpty()) {
+                    Onced.LOG.log(Level.WARNING, "a call to " + node + " failed: " + reply.detail());
                 }
                 if ((tries + 1) % nodes.size() == 0) {
                     long pause = 25L << Math.min(tries / nodes.size(), 4);

@@ -8,6 +8,8 @@ import java.util.concurrent.TimeUnit;
 
 /** One run of a call: reserves the key, runs the work, and records its outcome. */
 final class Operation<T> {
+    /** Whether this thread runs the work of an operation, whose outcome would be unknown if an inner call failed. */
+    static final ThreadLocal<Boolean> NESTED = ThreadLocal.withInitial(() -> false);
     private static final int MAX_QUESTIONS = 3; // of each kind
     private static final Duration RECORD_LIMIT = Duration.ofMinutes(5);
 
@@ -85,6 +87,8 @@ final class Operation<T> {
 
     private <E extends Exception> T perform(Call.Work<? extends T, E> work) throws E {
         long started = System.nanoTime();
+        boolean outer = NESTED.get();
+        NESTED.set(true);
         try {
             T result = work.run(attempt);
             Results.requireData(result == null ? null : result.getClass());
@@ -102,6 +106,8 @@ final class Operation<T> {
                 throw unknown(canRecover, e); // An inner call's error says nothing about what happened before it.
             }
             throw e;
+        } finally {
+            NESTED.set(outer);
         }
     }
 

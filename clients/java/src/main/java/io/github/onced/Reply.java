@@ -25,7 +25,7 @@ record Reply(int status, JsonNode json, String cluster, int members, String deta
         }
         int members = Json.parse(response.headers().firstValue("Onced-Members").orElse("0")).asInt();
         String cluster = response.headers().firstValue("Onced-Cluster").orElse("");
-        return new Reply(status, json, cluster, members, detail, false);
+        return new Reply(status, json, cluster, members, detail, json.has("refused"));
     }
 
     static Reply failed(String detail, boolean hadNoEffect) {

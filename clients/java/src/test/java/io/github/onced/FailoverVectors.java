@@ -23,7 +23,7 @@ final class FailoverVectors {
     private FailoverVectors() { }
 
     static List<DynamicTest> start() {
-        return Vectors.start("failover.json", vector -> true, 21, vector -> new Scenario(vector).run());
+        return Vectors.start("failover.json", vector -> true, 28, vector -> new Scenario(vector).run());
     }
 
     private static final class Scenario {

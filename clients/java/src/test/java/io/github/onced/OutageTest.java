@@ -1,0 +1,84 @@
+package io.github.onced;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Tests new keys that are turned away. */
+@Timeout(60)
+class OutageTest {
+    private static final String CLUSTER = "0123456789abcdef0123456789abcdef";
+
+    private final List<Integer> tries = new CopyOnWriteArrayList<>();
+    private volatile boolean othersAreDown;
+
+    @Test
+    void nodesThatAreDownGetNoTryUntilTheyAreBack() throws IOException {
+        othersAreDown = true;
+        try (var nodes = start(3, "no_leader", Integer.MAX_VALUE); var onced = connect(nodes)) {
+            assertRefused(onced);
+            assertRefused(onced);
+            assertEquals(List.of(0, 0), tries);
+            othersAreDown = false;
+            while (!Thread.currentThread().isInterrupted()) {
+                try {
+                    assertEquals(7, run(onced));
+                    return;
+                } catch (OncedException e) {
+                    assertEquals("unavailable", e.code());
+                }
+            }
+        }
+    }
+
+    @Test
+    void aLoadBalancerGetsEightTries() throws IOException {
+        try (var nodes = start(1, "no_leader", 8 + 7); var onced = connect(nodes)) {
+            assertRefused(onced);
+            assertEquals(7, run(onced));
+        }
+    }
+
+    @Test
+    void onlyANestedCallKeepsTrying() throws IOException {
+        try (var nodes = start(1, "overload", 2); var onced = connect(nodes)) {
+            onced.once("earlier", Integer.class).run(attempt -> 1);
+            assertRefused(onced);
+            assertEquals(7, onced.once("outer", Integer.class).run(attempt -> run(onced)));
+        }
+    }
+
+    private static int run(Onced onced) {
+        return onced.once("new", Integer.class).run(attempt -> 7);
+    }
+
+    private static void assertRefused(Onced onced) {
+        assertEquals("unavailable", assertThrows(OncedException.class, () -> run(onced)).code());
+    }
+
+    private static Onced connect(VectorNodes nodes) {
+        return Onced.builder().nodes(nodes.urls.toArray(String[]::new)).token(nodes.token).clusterId(CLUSTER).build();
+    }
+
+    /** The first address refuses the key "new" a number of times. */
+    private VectorNodes start(int count, String reason, int refusals) throws IOException {
+        var refusal = Json.object().put("status", 503);
+        refusal.putObject("body").put("code", "unavailable").put("refused", reason);
+        return new VectorNodes(count, (address, call, body, exchange) -> {
+            boolean isTry = exchange.getRequestURI().getPath().endsWith("/new/reserve");
+            if (isTry) {
+                tries.add(address);
+            }
+            if (address == 0 || !othersAreDown) {
+                boolean refuses = isTry && address == 0 && tries.size() <= refusals;
+                exchange.getResponseHeaders().set("Onced-Cluster", CLUSTER);
+                VectorNodes.send(exchange, refuses ? refusal : VectorNodes.ACCEPTED.get(call));
+            }
+        });
+    }
+}

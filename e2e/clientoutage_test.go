@@ -1,0 +1,55 @@
+//go:build linux
+
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/lab/nodes"
+)
+
+// TestClientWithSilentMajority freezes two nodes. A client that knows all three passes on the refusals of the third at once.
+func TestClientWithSilentMajority(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, func(n *nodes.Node) { n.Settings["request_timeout"] = "1s" })
+	remaining := c.leader()
+	gone := c.Except(remaining)
+	k := c.client([]string{"http://" + remaining.API, "http://" + gone[0].API, "http://" + gone[1].API}, 0)
+	keys := 0
+	reserve := func(k onced.Keeper, refused string) error {
+		keys++
+		_, err := k.Reserve(t.Context(), reservation(fmt.Sprint("key-", keys), ""))
+		if refused == "" {
+			return err
+		}
+		if err == nil || onced.AsProblem(err).Refused != refused {
+			return fmt.Errorf("got %v, want the refusal %s", err, refused)
+		}
+		return nil
+	}
+	c.must(reserve(k, ""))
+	for _, n := range gone {
+		c.must(n.Signal(syscall.SIGSTOP))
+	}
+	direct := c.only(remaining)
+	eventually(t, func() error { return reserve(direct, "no_leader") })
+	var took []time.Duration
+	for range 21 {
+		start := time.Now()
+		c.must(reserve(k, "no_leader"))
+		took = append(took, time.Since(start))
+	}
+	slices.Sort(took)
+	if took[10] > 500*time.Millisecond { // A silent node would cost more than a second.
+		t.Errorf("the refusals took %v", took)
+	}
+	for _, n := range gone {
+		c.must(n.Signal(syscall.SIGCONT))
+	}
+	eventually(t, func() error { return reserve(k, "") })
+}
