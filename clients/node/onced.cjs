@@ -1334,6 +1334,8 @@ class Outage {
   down = []
   /** @type {Promise<void>[]} Each one is resolved after its first probe. */
   #watches = []
+  /** @type {number[]} since when a call with a wait has had no response from each node, or 0 */
+  askedAt = []
   probes = new AbortController()
 
   /** @param {import('./binding.cjs').Binding} binding */
@@ -1346,14 +1348,21 @@ class Outage {
     node.refusals = (node.refusals ?? 0) + 1
     if (nodes.length === 1) return node.refusals >= samples // A load balancer can pick another node.
     const others = nodes.filter(other => !other.refusals)
-    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index, watchProbes)))
+    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index)))
     const lost = others.filter(({ index }) => this.down[index])
     for (const other of lost) other.notBefore = performance.now() + 2000 // after the next try of this node
     return lost.length === others.length
   }
 
-  /** @type {(index: number, left: number) => Promise<void>} probes a node, and goes on in the background until it responds */
-  async #watch(index, left) {
+  /** @type {(index: number) => boolean} A silent node would hold up each call for its whole wait, so it is probed early. */
+  isSilent(index) {
+    this.askedAt[index] ||= performance.now()
+    if (performance.now() - this.askedAt[index] > probeTimeout) this.#watches[index] ??= this.#watch(index)
+    return this.down[index]
+  }
+
+  /** @type {(index: number, left?: number) => Promise<void>} probes a node, and goes on in the background until it responds */
+  async #watch(index, left = watchProbes) {
     const { signal } = this.probes
     const { identity, isMute } = await this.binding.probe(index, probeTimeout, signal)
     this.down[index] = !identity && !isMute && left > 0 && !signal.aborted
@@ -4607,6 +4616,7 @@ class Client {
       uncertain = Boolean(share.uncertain)
       reason = 'its batch took too long'
     }
+    if (wait && this.#outage.isSilent(this.#current)) this.#switchFrom(this.#current)
     const first = this.#current
     const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
@@ -4642,6 +4652,7 @@ class Client {
       } finally {
         this.#batches.inFlight--
       }
+      if (result.status) this.#outage.askedAt[node.index] = 0
       if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
@@ -4669,8 +4680,7 @@ class Client {
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
       if (this.nodes.length > 1 && this.#current === node.index) {
-        do this.#current = (this.#current + 1) % nodes.length
-        while (this.#outage.down[this.#current] && this.#current !== node.index)
+        this.#switchFrom(node.index)
         if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
       } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
@@ -4681,6 +4691,12 @@ class Client {
     if (foreign && foreign !== reason) reason += `; ${foreign}`
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  /** Makes later calls start with the next node that is not down. */
+  #switchFrom(index) {
+    do this.#current = (this.#current + 1) % this.nodes.length
+    while (this.#outage.down[this.#current] && this.#current !== index)
   }
 
   async #sendBatch(body, timeout) {
@@ -7876,4 +7892,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.f80946ce7404034d')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.645551dfa2e02edc')] ??= module.exports

@@ -999,7 +999,8 @@ class _Node:
         host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
         self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
         self.alone_until = 0.0  # A batch has failed.
-        self.watch = None  # see _outage.py
+        self.watch: Any = None  # see _outage.py
+        self.asked_at = 0.0  # since when a call with a wait has had no response
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
@@ -5451,14 +5452,26 @@ def _is_down(node: _Node) -> bool:
     return bool(node.watch and node.watch.is_alive() and node.watch.is_down)
 
 
+def _watch_node(binding: _Binding, node: _Node) -> None:
+    if not node.watch or not node.watch.is_alive():
+        node.watch = _NodeWatch(binding, node)
+
+
+def _is_silent(binding: _Binding, node: _Node) -> bool:
+    """A silent node would hold up each call for its whole wait, so it is probed early."""
+    node.asked_at = node.asked_at or time.monotonic()
+    if time.monotonic() - node.asked_at > _PROBE_TIMEOUT:
+        _watch_node(binding, node)
+    return _is_down(node)
+
+
 def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:
     """Reports whether a call ends. refusals has the index of a node for each no_leader."""
     if len(nodes) == 1:  # A load balancer can pick another node.
         return len(refusals) >= _SAMPLES
     others = [node for index, node in enumerate(nodes) if index not in refusals]
     for node in others:
-        if not node.watch or not node.watch.is_alive():
-            node.watch = _NodeWatch(binding, node)
+        _watch_node(binding, node)
     for node in others:
         node.watch.known.wait(deadline - time.monotonic())
     return all(map(_is_down, others))
@@ -6216,6 +6229,9 @@ class Client:
         refusals = []  # the nodes that have said no_leader
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
+        first = self._current
+        if wait and _is_silent(binding, self.nodes[first]):
+            self._switch_from(first)
         for attempt in itertools.count():
             now, first = time.monotonic(), self._current
             index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
@@ -6239,6 +6255,7 @@ class Client:
                 connection = node.connect()
                 sent = True
                 response = node.send(connection, method, path, headers, body, limit + waiting)
+                node.asked_at = 0.0
                 return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
@@ -6272,8 +6289,7 @@ class Client:
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
-                others = ((index + i) % count for i in range(1, count))
-                self._current = next((i for i in others if not _is_down(self.nodes[i])), index)
+                self._switch_from(index)
                 if not quiet and _should_log(error):
                     self.log.warning("a node failed; continuing with the next one: %s", problems[index])
             elif attempt == 0 and not self._down_until and not quiet and _should_log(error):
@@ -6284,6 +6300,11 @@ class Client:
         error = OncedError("unavailable", detail, retry_after=1)
         error.uncertain = uncertain
         raise error
+
+    def _switch_from(self, index: int) -> None:
+        """Makes later calls start with the next node that is not down."""
+        others = *range(index + 1, len(self.nodes)), *range(index)
+        self._current = next((i for i in others if not _is_down(self.nodes[i])), index)
 
     def _headers(self) -> dict[str, str]:
         headers = {"Content-Type": "application/json"}

@@ -242,6 +242,7 @@ class Client {
       uncertain = Boolean(share.uncertain)
       reason = 'its batch took too long'
     }
+    if (wait && this.#outage.isSilent(this.#current)) this.#switchFrom(this.#current)
     const first = this.#current
     const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
@@ -277,6 +278,7 @@ class Client {
       } finally {
         this.#batches.inFlight--
       }
+      if (result.status) this.#outage.askedAt[node.index] = 0
       if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
@@ -304,8 +306,7 @@ class Client {
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
       if (this.nodes.length > 1 && this.#current === node.index) {
-        do this.#current = (this.#current + 1) % nodes.length
-        while (this.#outage.down[this.#current] && this.#current !== node.index)
+        this.#switchFrom(node.index)
         if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
       } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
@@ -316,6 +317,12 @@ class Client {
     if (foreign && foreign !== reason) reason += `; ${foreign}`
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  /** Makes later calls start with the next node that is not down. */
+  #switchFrom(index) {
+    do this.#current = (this.#current + 1) % this.nodes.length
+    while (this.#outage.down[this.#current] && this.#current !== index)
   }
 
   async #sendBatch(body, timeout) {

@@ -27,6 +27,8 @@ class Outage {
   down = []
   /** @type {Promise<void>[]} Each one is resolved after its first probe. */
   #watches = []
+  /** @type {number[]} since when a call with a wait has had no response from each node, or 0 */
+  askedAt = []
   probes = new AbortController()
 
   /** @param {import('./binding.cjs').Binding} binding */
@@ -39,14 +41,21 @@ class Outage {
     node.refusals = (node.refusals ?? 0) + 1
     if (nodes.length === 1) return node.refusals >= samples // A load balancer can pick another node.
     const others = nodes.filter(other => !other.refusals)
-    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index, watchProbes)))
+    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index)))
     const lost = others.filter(({ index }) => this.down[index])
     for (const other of lost) other.notBefore = performance.now() + 2000 // after the next try of this node
     return lost.length === others.length
   }
 
-  /** @type {(index: number, left: number) => Promise<void>} probes a node, and goes on in the background until it responds */
-  async #watch(index, left) {
+  /** @type {(index: number) => boolean} A silent node would hold up each call for its whole wait, so it is probed early. */
+  isSilent(index) {
+    this.askedAt[index] ||= performance.now()
+    if (performance.now() - this.askedAt[index] > probeTimeout) this.#watches[index] ??= this.#watch(index)
+    return this.down[index]
+  }
+
+  /** @type {(index: number, left?: number) => Promise<void>} probes a node, and goes on in the background until it responds */
+  async #watch(index, left = watchProbes) {
     const { signal } = this.probes
     const { identity, isMute } = await this.binding.probe(index, probeTimeout, signal)
     this.down[index] = !identity && !isMute && left > 0 && !signal.aborted

@@ -13,15 +13,15 @@ describe('a key that is turned away', { timeout: 60_000 }, () => {
   before(async () => { node = await startNode() })
   after(() => node.stop())
 
-  /** The first address refuses the key as often as state.refusals says. The others can be silent. */
+  /** The first address refuses the key as often as state.refusals says. Each one can be silent. */
   async function setUp(t, count, refused, refusals) {
     const key = randomUUID()
-    const state = { refusals, isSilent: false, tries: [], warnings: [] }
+    const state = { refusals, silent: [], held: [], tries: [], warnings: [] }
     const proxies = await Promise.all(Array.from({ length: count }, (_, index) => listen(async (req, res) => {
       const body = await text(req)
       const isTry = req.url.includes(`${key}/reserve`)
       if (isTry) state.tries.push(index)
-      if (index > 0 && state.isSilent) return
+      if (state.silent.includes(index)) return state.held.push(res)
       if (index === 0 && isTry && state.refusals-- > 0) return res.writeHead(503).end(JSON.stringify({ code: 'unavailable', refused }))
       const answer = await send(node.url, { method: req.method, path: req.url, headers: Object.entries(req.headers), body })
       res.writeHead(answer.status, Object.fromEntries(answer.headers)).end(answer.body)
@@ -34,12 +34,26 @@ describe('a key that is turned away', { timeout: 60_000 }, () => {
 
   it('is not sent to silent nodes until they are back', async t => {
     const { client, key, state } = await setUp(t, 3, 'no_leader', Infinity)
-    state.isSilent = true
+    state.silent = [1, 2]
     for (let i = 0; i < 3; i++) await assert.rejects(client.reserve(key, { wait: '30s' }), { code: 'unavailable', uncertain: false })
     assert.deepEqual([state.tries, state.warnings], [[0, 0, 0], []])
-    state.isSilent = false
+    state.silent = []
     let granted
     while (!granted && !t.signal.aborted) granted = await client.reserve(key).catch(() => {})
+  })
+
+  it('does not follow other waiting calls to a silent node', async t => {
+    const { client, state } = await setUp(t, 2, '', 0)
+    state.silent = [0]
+    const calls = []
+    await new Promise(resolve => {
+      const arrivals = setInterval(() => calls.push(client.reserve(randomUUID(), { wait: '60s' }).then(() => {
+        clearInterval(arrivals)
+        resolve()
+      })), 200).unref()
+    })
+    for (const res of state.held) res.destroy()
+    await Promise.all(calls)
   })
 
   it('gets eight tries at a load balancer', async t => {

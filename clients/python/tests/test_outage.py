@@ -6,8 +6,10 @@ import itertools
 import json
 import logging
 import math
+import threading
 import unittest
 import uuid
+from concurrent import futures
 from unittest import mock
 
 from support import Node, eventually, onced
@@ -62,6 +64,23 @@ class TurnedAway(unittest.TestCase):
                 return self.client.reserve(self.key)
 
         eventually(reserve)
+
+    def test_waiting_calls_do_not_follow_each_other_to_a_silent_node(self):
+        self.connect(2, "", 0)
+        ended, calls = threading.Event(), []
+
+        def hang(connection, method, *_):
+            connection.close()
+            if method == "POST":
+                ended.wait()
+            raise TimeoutError
+
+        self.client.nodes[0].send = hang
+        pool = self.enterContext(futures.ThreadPoolExecutor(100))
+        self.addCleanup(ended.set)
+        while not futures.wait(calls, 0.2).done:
+            self.assertLess(len(calls), 100)
+            calls.append(pool.submit(self.client.reserve, uuid.uuid4().hex, wait=60))
 
     def test_a_load_balancer_gets_eight_tries(self):
         self.connect(1, "no_leader", 8 + 7)

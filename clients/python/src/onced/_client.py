@@ -35,7 +35,7 @@ from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
 from ._orders import Pays
-from ._outage import _is_down, _is_total_outage, _should_log
+from ._outage import _is_down, _is_silent, _is_total_outage, _should_log
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
@@ -273,6 +273,9 @@ class Client:
         refusals = []  # the nodes that have said no_leader
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
+        first = self._current
+        if wait and _is_silent(binding, self.nodes[first]):
+            self._switch_from(first)
         for attempt in itertools.count():
             now, first = time.monotonic(), self._current
             index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
@@ -296,6 +299,7 @@ class Client:
                 connection = node.connect()
                 sent = True
                 response = node.send(connection, method, path, headers, body, limit + waiting)
+                node.asked_at = 0.0
                 return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
@@ -329,8 +333,7 @@ class Client:
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
-                others = ((index + i) % count for i in range(1, count))
-                self._current = next((i for i in others if not _is_down(self.nodes[i])), index)
+                self._switch_from(index)
                 if not quiet and _should_log(error):
                     self.log.warning("a node failed; continuing with the next one: %s", problems[index])
             elif attempt == 0 and not self._down_until and not quiet and _should_log(error):
@@ -341,6 +344,11 @@ class Client:
         error = OncedError("unavailable", detail, retry_after=1)
         error.uncertain = uncertain
         raise error
+
+    def _switch_from(self, index: int) -> None:
+        """Makes later calls start with the next node that is not down."""
+        others = *range(index + 1, len(self.nodes)), *range(index)
+        self._current = next((i for i in others if not _is_down(self.nodes[i])), index)
 
     def _headers(self) -> dict[str, str]:
         headers = {"Content-Type": "application/json"}

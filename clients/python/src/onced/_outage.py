@@ -10,7 +10,7 @@ import threading
 import time
 from typing import Any
 
-from ._binding import _SAMPLES, _Binding
+from ._binding import _PROBE_TIMEOUT, _SAMPLES, _Binding
 from ._errors import OncedError
 from ._transport import _Node
 
@@ -46,14 +46,26 @@ def _is_down(node: _Node) -> bool:
     return bool(node.watch and node.watch.is_alive() and node.watch.is_down)
 
 
+def _watch_node(binding: _Binding, node: _Node) -> None:
+    if not node.watch or not node.watch.is_alive():
+        node.watch = _NodeWatch(binding, node)
+
+
+def _is_silent(binding: _Binding, node: _Node) -> bool:
+    """A silent node would hold up each call for its whole wait, so it is probed early."""
+    node.asked_at = node.asked_at or time.monotonic()
+    if time.monotonic() - node.asked_at > _PROBE_TIMEOUT:
+        _watch_node(binding, node)
+    return _is_down(node)
+
+
 def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:
     """Reports whether a call ends. refusals has the index of a node for each no_leader."""
     if len(nodes) == 1:  # A load balancer can pick another node.
         return len(refusals) >= _SAMPLES
     others = [node for index, node in enumerate(nodes) if index not in refusals]
     for node in others:
-        if not node.watch or not node.watch.is_alive():
-            node.watch = _NodeWatch(binding, node)
+        _watch_node(binding, node)
     for node in others:
         node.watch.known.wait(deadline - time.monotonic())
     return all(map(_is_down, others))

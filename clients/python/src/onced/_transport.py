@@ -11,6 +11,7 @@ import socket
 import ssl
 import time
 from datetime import datetime
+from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._durations import _DURATIONS, _seconds
@@ -50,7 +51,8 @@ class _Node:
         host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
         self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
         self.alone_until = 0.0  # A batch has failed.
-        self.watch = None  # see _outage.py
+        self.watch: Any = None  # see _outage.py
+        self.asked_at = 0.0  # since when a call with a wait has had no response
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
