@@ -88,8 +88,11 @@ func TestNoMajority(t *testing.T) {
 			}
 			back(gone[0])
 			start := time.Now()
-			_, err := c.Reserve(t.Context(), reservation(fmt.Sprintf("again-%d", i), ""))
-			if c.must(err); time.Since(start) > 15*time.Second {
+			eventually(t, func() error { // New keys are refused until there is a leader.
+				_, err := c.Reserve(t.Context(), reservation(fmt.Sprintf("again-%d", i), ""))
+				return err
+			})
+			if time.Since(start) > 15*time.Second {
 				t.Errorf("the first write with two nodes took %s", time.Since(start))
 			}
 			back(gone[1])

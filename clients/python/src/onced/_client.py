@@ -314,7 +314,7 @@ class Client:
                 error.final = _is_total_outage(binding, self.nodes, refusals, deadline)
                 if count == 1 and not error.final:
                     continue  # The other nodes behind a load balancer need no pause.
-                if error.final:  # Another call may have switched to a node before it was known to be down.
+                if _is_down(self.nodes[self._current]):  # Another call has switched to it before that was known.
                     self._current = index
                 # The nodes that are down come after the next try of this one.
                 pause_until.update({i: time.monotonic() + 2 for i in range(count) if _is_down(self.nodes[i])})
