@@ -32,7 +32,10 @@ func turnAway(reason string, times int64) *network {
 
 func (r reserved) wantRefused(t *testing.T, reason string, limit time.Duration) {
 	t.Helper()
-	if p := onced.AsProblem(r.err); r.err == nil || p.Refused != reason || p.RetryAfter != time.Second || r.took > limit {
+	if r.err == nil {
+		t.Fatalf("got a reservation, want the refusal %s", reason)
+	}
+	if p := onced.AsProblem(r.err); p.Refused != reason || p.RetryAfter != time.Second || r.took > limit {
 		t.Fatalf("got %v after %s, want the refusal %s within %s", r.err, r.took, reason, limit)
 	}
 }
