@@ -131,7 +131,7 @@ func (s *ClusterStatus) checkMember(m Member, now time.Time) {
 	case m.NotReady != "" && s.Leader != "": // Without a leader, no member is ready.
 		s.addProblem("%s is not ready: %s (if this lasts, check its log)", m.ID, m.NotReady)
 	case m.DiskFreeBytes < 2*m.DiskMinBytes:
-		s.addProblem("the disk of %s is nearly full: free some space, or the node will stop being ready", m.ID)
+		s.addProblem("the disk of %s is nearly full: free some space", m.ID)
 	case s.Lag(m) > maxLag:
 		s.addProblem("%s is %d log entries behind: if the number grows, check its disk and network", m.ID, s.Lag(m))
 	}

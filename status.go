@@ -207,6 +207,7 @@ type FindingKind string
 // The kinds of findings.
 const (
 	FindingSlowDisk     FindingKind = "slow_disk"     // the node's disk is slow or has stalled
+	FindingDisksFull    FindingKind = "disks_full"    // the cluster refuses new keys, because no majority has enough disk space
 	FindingCopiedNode   FindingKind = "copied_node"   // two processes have the same identity
 	FindingMovedNode    FindingKind = "moved_node"    // a member is not at the address that the cluster has stored
 	FindingStrayNode    FindingKind = "stray_node"    // the node has formed a cluster of its own in the place of another cluster's member
@@ -229,7 +230,7 @@ const (
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
 	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingMissingKey, FindingEncryption,
-	FindingAuthorize, FindingOldGateway,
+	FindingAuthorize, FindingOldGateway, FindingDisksFull,
 }
 
 // Reports reports whether the member has a finding of the given kind.

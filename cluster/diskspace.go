@@ -4,40 +4,129 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/store"
 )
 
+// A cluster is full if it cannot commit without a voter that is low on space. All nodes then refuse new keys. Only the nodes
+// that are low look for this, and they keep telling the others, so a cluster with room sends no messages.
+
 const (
-	diskSpaceInterval = time.Second
+	diskSpaceInterval = 100 * time.Millisecond
 	handOverInterval  = 10 * time.Second // between two attempts to transfer leadership
+	reclaimInterval   = 5 * time.Second
+	fullLease         = 5 * time.Second // how long the cluster counts as full after a member has last said so
+
+	fullDetail = "the cluster refuses new keys, because its disks are nearly full"
 )
 
-// watchDiskSpace regularly checks the free space of the disk. If it is too low, the node is not
-// ready, accepts no snapshots, and transfers leadership to a voter with enough space. It stops only
-// when a write fails.
+// watchDiskSpace regularly checks the free space of the disk. If it is too low, the node accepts no snapshots, and transfers
+// leadership to a voter with enough space. It is not ready, unless the cluster is full. It stops only when a write fails.
 func (n *Node) watchDiskSpace(r *raft.Raft) {
 	var lastTransfer time.Time
 	every(n.ctx, diskSpaceInterval, func() {
 		n.checkDiskSpace()
-		if n.lowSpace.Load() != nil && n.isServing(r) && time.Since(lastTransfer) >= handOverInterval {
-			lastTransfer = time.Now()
-			n.transferToReadyVoter(r)
+		n.reportFull()
+		if n.lowSpace.Load() == nil {
+			return
 		}
+		full, successor := n.surveySpace()
+		if full {
+			n.announceFull()
+		}
+		if successor != nil && n.isServing(r) && time.Since(lastTransfer) >= handOverInterval {
+			lastTransfer = time.Now()
+			n.tasks.Go(func() { n.transferForSpace(r, successor) }) // It can take longer than fullLease.
+		}
+		sleep(n.ctx, time.Second) // A member that runs low in the meantime does its own survey at once.
+	})
+}
+
+// surveySpace reports whether the cluster is full, and returns a voter that is ready and has room, or nil.
+// If no majority responds, the cluster lacks a leader, and remains as full as it was.
+func (n *Node) surveySpace() (full bool, successor *raft.Server) {
+	states := n.memberStates(n.ctx)
+	var running, withRoom int
+	for _, m := range n.memberList() {
+		s := states[peer.NodeName(m.ID)]
+		if m.Suffrage != raft.Voter || s.down {
+			continue
+		}
+		running++
+		if s.LowSpace || s.DiskFreeBytes < s.DiskMinBytes {
+			continue
+		}
+		withRoom++
+		if s.NotReady == "" {
+			successor = &m
+		}
+	}
+	half := n.voterCount() / 2
+	if running <= half {
+		return n.fullAt.Load() != nil, nil
+	}
+	return withRoom <= half, successor
+}
+
+// announceFull makes all members refuse new keys for fullLease.
+func (n *Node) announceFull() {
+	n.fullAt.Store(new(time.Now()))
+	n.reportFull()
+	ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
+	defer cancel()
+	for range n.callOthers(ctx, pathFull, nil) { // A member that misses this call gets the next one.
+	}
+}
+
+// reportFull shows operators that the cluster is full, and ends that state after fullLease.
+func (n *Node) reportFull() {
+	at := n.fullAt.Load()
+	if at != nil && time.Since(*at) < fullLease {
+		n.findings.Set(onced.FindingDisksFull, fullDetail+": add space, or wait until keys expire")
+	} else if n.fullAt.CompareAndSwap(at, nil) {
+		n.findings.Set(onced.FindingDisksFull, "")
+	}
+}
+
+// reclaimSpace compacts the table while space is low and keys expire. Without new writes, Pebble would keep their files.
+func (n *Node) reclaimSpace() {
+	var lastDue int64
+	var rounds uint // since space ran low or a key expired
+	every(n.ctx, reclaimInterval, func() {
+		if n.lowSpace.Load() == nil {
+			rounds = 0
+			return
+		}
+		if due, _, _ := n.table.NextDue(); due != lastDue {
+			lastDue, rounds = due, 0
+		}
+		rounds++
+		if bits.OnesCount(rounds) > 1 { // While nothing expires, the pauses double.
+			return
+		}
+		quiet := func(string) {}
+		err := n.table.PurgeExpired(n.ctx, quiet)
+		if rounds > 1 { // That was not enough. The whole table takes more time and space.
+			err = n.table.Purge(n.ctx, quiet)
+		}
+		n.log.Debug("reclaiming disk space", "error", err)
 	})
 }
 
 func (n *Node) checkDiskSpace() {
-	s, err := n.dir.Space()
+	s, err := n.dir.KeepBallast()
 	switch low := n.lowSpace.Load(); {
 	case err != nil:
 		n.log.Warn("reading the free disk space", "error", err)
 	case s.Low() && low == nil:
 		n.lowSpace.Store(&s)
-		n.log.Warn("the disk is nearly full: this node is not ready until there is more space",
+		n.log.Warn("the disk is nearly full",
 			"free_bytes", s.Free, "floor_bytes", s.Min, "data_dir", n.cfg.DataDir)
 	case s.Enough() && low != nil:
 		n.lowSpace.Store(nil)
@@ -49,28 +138,16 @@ func (n *Node) checkDiskSpace() {
 
 // diskSpace returns the disk's free space, or zero if the file system does not report it.
 func (n *Node) diskSpace() store.Space {
-	s, err := n.dir.Space()
-	if err != nil {
-		return store.Space{}
-	}
+	s, _ := n.dir.Space() // checkDiskSpace logs the error.
 	return s
 }
 
-// transferToReadyVoter transfers leadership to a voter that is ready, so its disk has enough space.
-// If no voter is ready, this node continues to lead, because it can still write.
-func (n *Node) transferToReadyVoter(r *raft.Raft) {
-	ctx, cancel := context.WithTimeout(n.ctx, responseTimeout)
-	defer cancel()
-	for _, m := range n.otherVoters() {
-		if s, err := n.stateOf(ctx, m); err != nil || s.NotReady != "" {
-			continue
-		}
-		n.log.Info("transferring leadership, because the disk is nearly full", "member", m.ID)
-		if err := n.transferLeadership(r, &m); err != nil {
-			n.log.Warn("transferring leadership", "member", m.ID, "error", err)
-			n.checkFailedTransfer(r)
-		}
-		return
+// transferForSpace transfers leadership to a voter whose disk has enough space.
+func (n *Node) transferForSpace(r *raft.Raft, to *raft.Server) {
+	n.log.Info("transferring leadership, because the disk is nearly full", "member", to.ID)
+	if err := n.transferLeadership(r, to); err != nil {
+		n.log.Warn("transferring leadership", "member", to.ID, "error", err)
+		n.checkFailedTransfer(r)
 	}
 }
 

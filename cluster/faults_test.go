@@ -253,7 +253,8 @@ func TestLowDiskSpace(t *testing.T) {
 		}
 		return nil
 	})
-	write(t, c.nodes[leader], "through the full node")
+	disks[full].free.Store(enoughSpace)
+	waitFor(t, "a new key through the full node", func() error { return writePair(c.nodes[leader], "k") })
 	disks[leader].free.Store(diskSize / 19) // only just above the limit
 	c.nodes[leader].CheckDiskSpace()
 	if err := c.nodes[leader].Ready(); err == nil {
@@ -264,27 +265,6 @@ func TestLowDiskSpace(t *testing.T) {
 	}
 	c.waitReady()
 	c.waitEqualTables()
-}
-
-// TestLowDiskSpaceOnAllNodes checks that a leader continues if it cannot transfer leadership.
-func TestLowDiskSpaceOnAllNodes(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 1, nil)
-	c.stop(0)
-	var disk fakeDisk
-	disk.free.Store(lowSpace)
-	c.alsoAdjust(func(_ int, c *cluster.Config) { c.FS = disk.fs() })
-	c.start(0)
-	waitFor(t, "the node to lead", func() error {
-		if role := c.nodes[0].LocalStatus().Role; role != "leader" {
-			return fmt.Errorf("it is a %s", role)
-		}
-		return nil
-	})
-	write(t, c.nodes[0], "k")
-	if err := c.nodes[0].Ready(); err == nil || !strings.Contains(err.Error(), "nearly full") {
-		t.Errorf("Ready() = %v, want an error about the disk", err)
-	}
 }
 
 // TestNoSpaceForSnapshot checks that a follower gets no snapshot while its disk is nearly full.

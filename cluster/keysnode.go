@@ -85,6 +85,9 @@ func (h keysNode) CheckIntake() error {
 	if since := h.n.leaderless.Load(); since != nil && time.Since(*since) >= h.n.cfg.RequestTimeout {
 		return intake.Refusal(intake.NoLeader, noLeaderDetail)
 	}
+	if h.n.fullAt.Load() != nil {
+		return intake.Refusal(intake.Disk, fullDetail)
+	}
 	return nil
 }
 

@@ -91,6 +91,7 @@ type Node struct {
 	unconfirmed atomic.Pointer[onced.UnconfirmedOrders] // like unknown
 	caughtUp    atomic.Bool                             // the node has had all entries of the leader at least once
 	lowSpace    atomic.Pointer[store.Space]             // the disk's free space if it is too low, or nil
+	fullAt      atomic.Pointer[time.Time]               // when a member last found the cluster full; nil while it has room
 	backingUp   atomic.Bool
 	closing     atomic.Bool
 

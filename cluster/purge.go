@@ -70,14 +70,6 @@ func (u *upkeep) hasPurged(erasures uint64) bool {
 func (u *upkeep) purge(erased bool) error {
 	start, note := time.Now(), *u.purger.note.Load()
 	table, erasures := u.table.Generation(), u.table.Meta().AtRest.Erasures
-	last, err := u.dir.Logs().StartSegment()
-	if err != nil {
-		return err
-	}
-	through := min(note.LogIndex, last)
-	if erased {
-		through, note.Table, note.Erasures = last, table, erasures
-	}
 	note.Partial++
 	whole := erased
 	if !whole {
@@ -93,6 +85,15 @@ func (u *upkeep) purge(erased bool) error {
 	}
 	if err := purgeTable(u.ctx, u.purger.doing.Set); err != nil {
 		return err
+	}
+	// This follows the table, so that each attempt that fails for lack of space does not allocate another segment.
+	last, err := u.dir.Logs().StartSegment()
+	if err != nil {
+		return err
+	}
+	through := min(note.LogIndex, last)
+	if erased {
+		through, note.Table, note.Erasures = last, table, erasures
 	}
 	copies, _, err := u.dir.Copies()
 	if err != nil {

@@ -12,6 +12,15 @@ const (
 	minTrailingLogs  = 64 // entries
 )
 
+// fitLogToDisk shortens the log on a disk of less than 1 GiB, which it could otherwise fill for good. A node does not delete
+// more of it when space is low: a member that is behind would then need a copy of the table, and have no room for one.
+func (n *Node) fitLogToDisk() {
+	if total := int64(n.diskSpace().Total); total > 0 {
+		n.cfg.SnapshotBytes = min(n.cfg.SnapshotBytes, total/16)
+		n.cfg.TrailingBytes = min(n.cfg.TrailingBytes, total/8)
+	}
+}
+
 // takeSnapshots takes a snapshot whenever the log has grown by SnapshotBytes. A snapshot does not
 // copy the table. It flushes the table and records its index, so that Raft can delete the log
 // before it. It also takes one to delete the log that was kept for a member.

@@ -72,6 +72,7 @@ func (n *Node) open() error {
 		return errors.Join(err, dir.Close())
 	}
 	n.checkDiskSpace()
+	n.fitLogToDisk()
 	if err := n.listen(); err != nil {
 		return errors.Join(err, dir.Close())
 	}

@@ -38,7 +38,7 @@ func (n *Node) run() error {
 	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchLaggards, n.watchDiskSpace, n.watchDiskSpeed} {
 		n.tasks.Go(func() { task(r) })
 	}
-	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown, n.watchUnconfirmed, n.watchClaims, n.tokenView.watchAPITokens, n.upkeep.keepFiles} {
+	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown, n.watchUnconfirmed, n.watchClaims, n.tokenView.watchAPITokens, n.upkeep.keepFiles, n.reclaimSpace} {
 		n.tasks.Go(task)
 	}
 	return nil

@@ -93,6 +93,7 @@ type memberState struct {
 	AppliedIndex uint64 `json:"applied_index"`
 	NotReady     string `json:"not_ready,omitempty"`   // the error of Ready
 	CatchingUp   bool   `json:"catching_up,omitempty"` // it has not caught up with the leader since it started
+	LowSpace     bool   `json:"low_space,omitempty"`   // 1.1.0 does not report it
 	onced.MemberInfo
 	Notices *noticeList `json:"notices,omitempty"` // nil if the caller already has them
 	down    bool        // the member does not respond
@@ -108,6 +109,7 @@ func (n *Node) state() memberState {
 	}
 	s.MaxFeatureLevel, s.Findings = n.cfg.maxLevel, n.findings.List()
 	s.Encryption = n.upkeep.describeKeys(s.Encryption)
+	s.LowSpace = n.lowSpace.Load() != nil
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
 	if n.cfg.Stopping != nil && n.cfg.Stopping() {
@@ -288,7 +290,7 @@ func (n *Node) Ready() error {
 		return errors.New("this node is catching up with the leader")
 	case !n.isVoter():
 		return errors.New("this node is not a voter yet")
-	case low != nil:
+	case low != nil && n.fullAt.Load() == nil: // In a full cluster, there may be no other node to complete and replay.
 		return fmt.Errorf("the disk of %s is nearly full: free some space; %d bytes are free, but the node needs at least %d",
 			n.cfg.DataDir, low.Free, low.Min)
 	case n.disk.dispensable.Load():

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
@@ -36,6 +38,7 @@ func withVirtualNodes(t *testing.T, nodes int, adjust func(*cluster.Config), f f
 		c := &virtualCluster{&testCluster{t: t, nodes: make([]*cluster.Node, nodes)}, memnet.New()}
 		c.adjust = func(_ int, cfg *cluster.Config) {
 			cfg.Listen = func(serverID string) (peer.Link, error) { return c.net.Join(serverID, cfg.ClusterAddr, nil) }
+			cfg.FS = struct{ vfs.FS }{vfs.Default} // without a ballast, which would take memory
 			adjust(cfg)
 		}
 		for i := range nodes {

@@ -41,8 +41,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is almost full."
           description: |-
-            Add disk space now, and never delete files in the data directory. The node will soon hand over leadership and
-            stop being ready, and it stops if a write fails.
+            Add disk space now, and never delete files in the data directory. The node stops if a write fails.
+      - alert: OncedDisksFull
+        expr: onced_finding{kind="disks_full"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses new keys."
+          description: |-
+            Add [disk space](docs/cluster.md#size-the-machines), and start any node that is down.
       - alert: OncedKeysLost
         expr: onced_finding{kind="lost_entries"} == 1
         labels: {severity: critical}

@@ -452,6 +452,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="lost_entries"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="copied_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="disks_full"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="catch_up"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="suspended_tokens"}', values: 0x9 1x9}
@@ -476,6 +477,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: n1, kind: copied_node}
             exp_annotations: {summary: "n1 reports two processes with one identity."}
+      - {alertname: OncedDisksFull, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedDisksFull
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: disks_full}
+            exp_annotations: {summary: "n1 refuses new keys."}
       - {alertname: OncedDiskSlow, eval_time: 9m, exp_alerts: []}
       - alertname: OncedDiskSlow
         eval_time: 16m

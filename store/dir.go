@@ -112,7 +112,9 @@ func openLocked(path string, o Options, lock io.Closer) (*Dir, error) {
 	g := newGuard(o.StallLimit, o.Fatal)
 	g.explain = func(err error) error { return explain(path, o.Work, err) }
 	disk, health := vfs.WithDiskHealthChecks(o.FS, o.StallLimit, nil, g.slow)
-	d := &Dir{files: newFiles(yieldingFS{disk}, path, g), log: o.Logger, lock: lock, health: health, work: o.Work, segmentSize: segmentBytes}
+	spare := &ballast{files: files{FS: o.FS, root: path}}
+	d := &Dir{files: newFiles(yieldingFS{disk, spare}, path, g), log: o.Logger, lock: lock, health: health, work: o.Work, segmentSize: segmentBytes}
+	d.files.ballast = spare
 	d.files.crypt.SetRing(o.Keys)
 	if err := d.open(dbOptions{o.CacheBytes, tableMemtableBytes, o.Logger}); err != nil {
 		return nil, errors.Join(g.explain(err), d.Close())
@@ -131,6 +133,7 @@ func (d *Dir) open(o dbOptions) error {
 	if legacy.IsDir(d.files.root) {
 		return fmt.Errorf("opening %s: %w; stop all nodes, and run onced migrate for each one", d.files.root, ErrNeedsMigration)
 	}
+	_ = d.files.removeUnfinished(d.files.root) // This releases the ballast. The next steps explain a failure.
 	if err := d.files.checkWritable(); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@
 //	raft/stable.db    Raft's term and vote (bbolt)
 //	snapshots/<id>/   meta.json, and the received data of a snapshot until it is restored
 //	UNFINISHED        exists while a restore, a recovery, or a migration is incomplete
+//	ballast-<n>.tmp   space for when the disk is full; see Dir.KeepBallast
 //	*.tmp             unfinished files, which the next Open removes
 //
 // # How the parts work together

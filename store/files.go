@@ -22,6 +22,8 @@ type files struct {
 	root  string
 	guard *guard
 	crypt *cryptfs.FS // has the keys, and encrypts on top of FS
+
+	ballast *ballast // nil outside of an open Dir
 }
 
 func (f files) path(elem ...string) string {

@@ -35,7 +35,7 @@ func (o dbOptions) filterBytes() int64 { return (o.cacheBytes - o.blockBytes()) 
 // pebbleOptions returns settings that limit memory to the cache and four memtables, regardless of the number of keys.
 func pebbleOptions(f files, d dbOptions) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          f.tableFS(),
+		FS:                          compactionFS{f.tableFS(), f.ballast},
 		FormatMajorVersion:          pebbleFormat,
 		CacheSize:                   d.blockBytes() + 2*int64(d.memtableBytes), // Pebble counts its memtables, of which it keeps two
 		MaxOpenFiles:                512,
@@ -45,8 +45,12 @@ func pebbleOptions(f files, d dbOptions) *pebble.Options {
 		BytesPerSync:                1 << 20,
 		Logger:                      pebbleLogger{f.guard, d},
 		EventListener: &pebble.EventListener{
-			DataCorruption:  func(pebble.DataCorruptionInfo) {}, // the reader gets an error; the default is Fatalf
-			BackgroundError: func(err error) { f.guard.trip(fmt.Errorf("writing the table: %w", pebbleError(err))) },
+			DataCorruption: func(pebble.DataCorruptionInfo) {}, // the reader gets an error; the default is Fatalf
+			BackgroundError: func(err error) {
+				if !errors.Is(err, ErrNoSpace) { // Pebble discards the output of that compaction, and tries again later.
+					f.guard.trip(fmt.Errorf("writing the table: %w", pebbleError(err)))
+				}
+			},
 			WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 				d.log.Warn("writes are delayed until the table catches up", "reason", i.Reason)
 			},

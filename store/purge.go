@@ -21,7 +21,8 @@ import (
 // because they are in the order of time, and it does not touch those.
 
 const (
-	// purgeStepBytes is the size of the files that one step compacts. A step needs that much free space.
+	// purgeStepBytes is the size of the files that one step compacts. A step needs free space for what remains of them, and
+	// otherwise fails with ErrNoSpace.
 	purgeStepBytes = 256 << 20
 	// purgePause is the time between two looks at something that a purge waits for.
 	purgePause = 20 * time.Millisecond
@@ -59,7 +60,7 @@ func (t *Table) PurgeCost() (bytes uint64, err error) {
 // purge purges the files that are selected.
 func (t *Table) purge(ctx context.Context, selected func(pebble.SSTableInfo) bool, report func(string)) error {
 	err := t.maintain(ctx, func(ctx context.Context, d *db) error {
-		if err := d.compactGarbage(ctx, t.files, selected, report); err != nil {
+		if err := d.compactGarbage(ctx, selected, report); err != nil {
 			return err
 		}
 		report("waiting for Pebble to delete the replaced files")
@@ -98,7 +99,7 @@ func (t *Table) Generation() (name string) {
 	return name
 }
 
-func (d *db) compactGarbage(ctx context.Context, f files, selected func(pebble.SSTableInfo) bool, report func(string)) error {
+func (d *db) compactGarbage(ctx context.Context, selected func(pebble.SSTableInfo) bool, report func(string)) error {
 	if err := d.flush(); err != nil {
 		return err
 	}
@@ -122,7 +123,7 @@ func (d *db) compactGarbage(ctx context.Context, f files, selected func(pebble.S
 		}
 		for _, step := range steps {
 			report(fmt.Sprintf("rewriting the table, about %d MiB to go", left>>20+1))
-			if err := errors.Join(f.reserveSpace(int64(step.bytes)), ctx.Err()); err != nil {
+			if err := ctx.Err(); err != nil {
 				return err
 			}
 			if err := d.compactStep(ctx, step); err != nil {

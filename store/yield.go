@@ -12,23 +12,33 @@ import (
 // yieldingFS lets other goroutines run before each write to a new file. Flushes, compactions, and transfers keep a
 // processor busy for long, and Go's scheduler interrupts them only every 10 ms. On a node with GOMAXPROCS=1, each step
 // of a request would have to wait for that.
-type yieldingFS struct{ vfs.FS }
+//
+// It also makes room for each write on a full disk.
+type yieldingFS struct {
+	vfs.FS
+	ballast *ballast
+}
 
 func (f yieldingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, category)
 	if err != nil {
 		return nil, err
 	}
+	yielding := yieldingFile{file, f.ballast}
 	if strings.HasSuffix(name, ".sst") {
-		return &bufferedFile{file, bufio.NewWriterSize(yieldingFile{file}, tableWriteBytes)}, nil
+		return &bufferedFile{file, bufio.NewWriterSize(yielding, tableWriteBytes)}, nil
 	}
-	return yieldingFile{file}, nil
+	return yielding, nil
 }
 
-type yieldingFile struct{ vfs.File }
+type yieldingFile struct {
+	vfs.File
+	ballast *ballast
+}
 
 func (f yieldingFile) Write(p []byte) (int, error) {
 	runtime.Gosched()
+	f.ballast.makeRoom(int64(len(p)), 0)
 	return f.File.Write(p)
 }
 

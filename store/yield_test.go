@@ -11,7 +11,7 @@ import (
 // TestWritesYield writes a file while another goroutine waits for the only processor.
 func TestWritesYield(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	file, err := yieldingFS{vfs.NewMem()}.Create("file", vfs.WriteCategoryUnspecified)
+	file, err := yieldingFS{FS: vfs.NewMem()}.Create("file", vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}

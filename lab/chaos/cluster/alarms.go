@@ -13,11 +13,12 @@ import (
 	"github.com/onced/onced"
 )
 
-// isJustified reports whether a fault can cause a finding: faults make disks slow or fail, and keep members behind. No fault
+// isJustified reports whether a fault can cause a finding: faults make disks slow, full, or broken, and keep members behind. No fault
 // changes a setting or a key, copies a node, moves one, or takes a committed entry from a majority: a replacement has a new
 // name and address, and only one node at a time has damaged files.
 func isJustified(kind onced.FindingKind) bool {
-	return kind == onced.FindingSlowDisk || kind == onced.FindingOldBytes || kind == onced.FindingCatchUp
+	return kind == onced.FindingSlowDisk || kind == onced.FindingOldBytes || kind == onced.FindingCatchUp ||
+		kind == onced.FindingDisksFull
 }
 
 // statusAlarms returns the unmatched requests of a status, and the warnings and problems that no fault justifies. It finds the

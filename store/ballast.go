@@ -1,0 +1,83 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+const (
+	ballastPieces = 4
+	// slackBytes stay free for the small writes that do not call makeRoom, such as directories and Raft's vote.
+	slackBytes = 1 << 20
+)
+
+// ballast is disk space that a node sets aside, because expiring keys takes space before it frees any. It is released in
+// pieces, and only for a write, so that a program that is filling the disk does not get all of it.
+//
+// The pieces have allocated blocks but no length, so copies of the directory do not grow. They are temporary files, which
+// Open removes in every release. That gives a node the room to start on a full disk.
+type ballast struct {
+	files   files       // its FS does not call makeRoom
+	refused atomic.Bool // a compaction has just failed for lack of space
+
+	mu     sync.Mutex
+	pieces uint64 // how many exist
+}
+
+func (b *ballast) nextPath() string {
+	return b.files.path(fmt.Sprint("ballast-", b.pieces, tmpSuffix))
+}
+
+// KeepBallast sets aside a third of the disk, but at most 64 MiB, for when the disk is full. A node calls it regularly, to
+// take back what writes have used. It does nothing with Options.FS.
+//
+// The result is like that of Space, but the space that the ballast still lacks does not count as free.
+func (d *Dir) KeepBallast() (Space, error) {
+	b := d.files.ballast
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s, err := d.Space()
+	if err != nil || b.files.FS != vfs.Default {
+		return s, err
+	}
+	size := min(s.Total/3, 64<<20) / ballastPieces
+	// As much as a piece stays free for the write that has just released one.
+	for b.pieces < ballastPieces && s.Free >= 2*size {
+		file, err := b.files.Create(b.nextPath(), vfs.WriteCategoryUnspecified)
+		if err != nil {
+			break
+		}
+		err = errors.Join(file.Preallocate(0, int64(size)), file.Close())
+		if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+			break // The next call tries again.
+		}
+		b.pieces++
+		s.Free -= size
+	}
+	s.Free -= min(s.Free, (ballastPieces-b.pieces)*size)
+	return s, nil
+}
+
+// makeRoom releases pieces until a write fits or only keep are left. It reports whether the write may fit.
+func (b *ballast) makeRoom(bytes int64, keep uint64) bool {
+	if b == nil {
+		return true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for {
+		s, err := b.files.space()
+		if err != nil || s.Total == 0 || s.Free >= uint64(bytes)+slackBytes {
+			return true
+		}
+		if b.pieces <= keep {
+			return false
+		}
+		b.pieces--
+		_ = b.files.Remove(b.nextPath()) // If the disk is broken, the write reports it.
+	}
+}
