@@ -110,10 +110,13 @@ func (n *Node) reclaimSpace() {
 		if bits.OnesCount(rounds) > 1 { // While nothing expires, the pauses double.
 			return
 		}
+		// A purge can wait behind a compaction that fits only after the next round has flushed more deletions.
+		ctx, cancel := context.WithTimeout(n.ctx, reclaimInterval)
+		defer cancel()
 		quiet := func(string) {}
-		err := n.table.PurgeExpired(n.ctx, quiet)
+		err := n.table.PurgeExpired(ctx, quiet)
 		if rounds > 1 { // That was not enough. The whole table takes more time and space.
-			err = n.table.Purge(n.ctx, quiet)
+			err = n.table.Purge(ctx, quiet)
 		}
 		n.log.Debug("reclaiming disk space", "error", err)
 	})

@@ -182,6 +182,7 @@ func TestLimitsOfTheMachine(t *testing.T) {
 		testenv.Root(t, "mounting a small file system", unix.Mount("tmpfs", data, "tmpfs", 0, roomy+",mode=700"))
 		t.Cleanup(func() { _ = unix.Unmount(data, unix.MNT_DETACH) })
 	})
+	u.shell(`rm "$1"/ballast-*.tmp`, u.node.Data) // With its ballast, the node would start.
 	var disk unix.Statfs_t
 	for _, tc := range []struct {
 		flags   uintptr

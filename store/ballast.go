@@ -21,8 +21,8 @@ const (
 // The pieces have allocated blocks but no length, so copies of the directory do not grow. They are temporary files, which
 // Open removes in every release. That gives a node the room to start on a full disk.
 type ballast struct {
-	files   files       // its FS does not call makeRoom
-	refused atomic.Bool // a compaction has just failed for lack of space
+	files     files        // its FS does not call makeRoom
+	refusedAt atomic.Int64 // when a compaction last failed for lack of space, in Unix milliseconds
 
 	mu     sync.Mutex
 	pieces uint64 // how many exist
@@ -35,7 +35,7 @@ func (b *ballast) nextPath() string {
 // KeepBallast sets aside a third of the disk, but at most 64 MiB, for when the disk is full. A node calls it regularly, to
 // take back what writes have used. It does nothing with Options.FS.
 //
-// The result is like that of Space, but the space that the ballast still lacks does not count as free.
+// The result is like that of Space, but what the ballast or a compaction still needs does not count as free.
 func (d *Dir) KeepBallast() (Space, error) {
 	b := d.files.ballast
 	b.mu.Lock()
@@ -59,6 +59,9 @@ func (d *Dir) KeepBallast() (Space, error) {
 		s.Free -= size
 	}
 	s.Free -= min(s.Free, (ballastPieces-b.pieces)*size)
+	if b.sinceRefusal() < 2*compactionPause { // The next attempt will take all that is free again.
+		s.Free = 0
+	}
 	return s, nil
 }
 

@@ -64,6 +64,7 @@ func TestWritesOnFullDisk(t *testing.T) {
 
 // TestCompactionOnFullDisk expects a compaction that does not fit to fail alone.
 func TestCompactionOnFullDisk(t *testing.T) {
+	t.Parallel()
 	d := openWithBallast(t)
 	table, body := d.Table(), make([]byte, 100<<10)
 	const rows = 140
@@ -83,6 +84,7 @@ func TestCompactionOnFullDisk(t *testing.T) {
 	must(t, d.Err())
 	must(t, table.db.awaitDeletions(t.Context(), d.files))
 	must(t, os.Remove(other))
+	wantLow(t, d, true)
 	must(t, table.Purge(t.Context(), silent))
 	for n := range uint64(rows) {
 		if row, err := table.Row(keyOf(n)); row == nil {

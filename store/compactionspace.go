@@ -6,6 +6,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// compactionPause follows a compaction that did not fit. Pebble would repeat one of L0 at once.
+const compactionPause = 3 * time.Second
+
+func (b *ballast) sinceRefusal() time.Duration {
+	return time.Since(time.UnixMilli(b.refusedAt.Load())).Abs() // The clock can be set back.
+}
+
 // compactionFS ends a compaction with ErrNoSpace before it fills the disk. Half of the ballast remains for the log and for
 // flushes, which cannot wait.
 //
@@ -21,9 +28,7 @@ func (f compactionFS) Create(name string, category vfs.DiskWriteCategory) (vfs.F
 	if err != nil || f.ballast == nil || category != "pebble-compaction" {
 		return file, err
 	}
-	if f.ballast.refused.Swap(false) {
-		time.Sleep(time.Second) // Pebble repeats a compaction of L0 without a pause.
-	}
+	time.Sleep(compactionPause - f.ballast.sinceRefusal())
 	return compactionFile{file, f.ballast}, nil
 }
 
@@ -34,7 +39,7 @@ type compactionFile struct {
 
 func (f compactionFile) Write(p []byte) (int, error) {
 	if !f.ballast.makeRoom(int64(len(p))+slackBytes, ballastPieces/2) { // The buffers may hold earlier writes.
-		f.ballast.refused.Store(true)
+		f.ballast.refusedAt.Store(time.Now().UnixMilli())
 		return 0, ErrNoSpace
 	}
 	return f.File.Write(p)
