@@ -74,13 +74,15 @@ func (a *applier) Apply(l *raft.Log) any { return a.ApplyBatch([]*raft.Log{l})[0
 func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	if !a.stopped {
-		if err := a.applyAll(logs, responses); err != nil {
-			a.stopped = true // otherwise, the table would differ from the others
-			a.fatal(fmt.Errorf("applying the log: %w", err))
-		} else if mark := a.mark.Load(); mark != nil { // before any caller receives a response
+		err := a.applyAll(logs, responses)
+		if mark := a.mark.Load(); mark != nil { // before any caller receives a response
 			if err := mark.Set(a.table.LastApplied()); err != nil {
 				a.log.Warn("recording the last committed entry", "error", err)
 			}
+		}
+		if err != nil {
+			a.stopped = true // otherwise, the table would differ from the others
+			a.fatal(fmt.Errorf("applying the log: %w", err))
 		}
 	}
 	if a.stopped {
@@ -110,7 +112,7 @@ func (a *applier) applyAll(logs []*raft.Log, responses []any) error {
 		for n < len(logs) && !isExclusive(logs[n-1]) && !isExclusive(logs[n]) {
 			n++
 		}
-		if err := a.apply(logs[:n], responses[:n]); err != nil {
+		if err := a.applyOrLocate(logs[:n], responses[:n]); err != nil {
 			return err
 		}
 		logs, responses = logs[n:], responses[n:]
@@ -154,7 +156,8 @@ func isExclusive(l *raft.Log) bool {
 }
 
 // apply applies entries in one write.
-func (a *applier) apply(logs []*raft.Log, responses []any) error {
+func (a *applier) apply(logs []*raft.Log, responses []any) (err error) {
+	defer a.catchPanic(&err)
 	started := time.Now()
 	tx := a.table.Begin()
 	recorder := leaseRecorder{Tx: tx}
@@ -205,7 +208,12 @@ func (a *applier) apply(logs []*raft.Log, responses []any) error {
 }
 
 // Snapshot implements raft.FSM.
-func (a *applier) Snapshot() (raft.FSMSnapshot, error) { return a.table.Snapshot(), nil }
+func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
+	if a.stopped { // A snapshot would advance the table past the entries that it lacks.
+		return nil, errStopped
+	}
+	return a.table.Snapshot(), nil
+}
 
 // Restore implements raft.FSM. It replaces the table with a snapshot from the leader.
 func (a *applier) Restore(r io.ReadCloser) error {

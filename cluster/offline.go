@@ -36,6 +36,7 @@ type OfflineConfig struct {
 	EncryptionKeys *crypt.Ring // see Config; optional
 
 	Progress store.Progress // of a restore; optional
+	Before   *uint64        // a recovery discards this log entry and all later ones; optional
 }
 
 func (c OfflineConfig) check() error {
@@ -103,6 +104,10 @@ type RecoveryPlan struct {
 	Applied   uint64         // the index of the last entry in the table, which was committed
 	Undecided uint64         // the number of later entries, which may have been committed
 	LastToken uint64         // in the table
+
+	// These fields are set with OfflineConfig.Before.
+	Discarded uint64   // the number of undecided entries that do not take effect
+	Calls     []string // describes the commands in the first of them
 }
 
 // PlanRecovery opens the data directory and describes it. It does not change anything. The caller
@@ -150,7 +155,10 @@ func (r *Recovery) plan() error {
 		LastIndex: table.Applied(), LastTerm: table.AppliedTerm(), Applied: table.Applied(),
 		LastStamp: time.UnixMilli(meta.Clock).UTC(), LastToken: meta.LastToken,
 	}
-	return r.readLog(last)
+	if err := r.readLog(last); err != nil || r.cfg.Before == nil {
+		return err
+	}
+	return r.planDiscard(*r.cfg.Before)
 }
 
 // readLog finds the last membership, and the entries that are not in the table.
@@ -176,11 +184,9 @@ func (r *Recovery) readLog(last uint64) error {
 		case entry.Type == raft.LogConfiguration:
 			members = raft.DecodeConfiguration(entry.Data).Servers
 		case entry.Type == raft.LogCommand && i > r.Plan.Applied:
-			e, _, err := legacy.DecodeEntry(entry.Data)
-			if err != nil {
+			if err := r.readCommands(entry); err != nil {
 				return err
 			}
-			r.Plan.LastStamp = time.UnixMilli(e.StampMs).UTC()
 		}
 		if i == last && last > r.Plan.Applied {
 			r.Plan.LastIndex, r.Plan.LastTerm, r.Plan.Undecided = last, entry.Term, last-r.Plan.Applied
@@ -192,7 +198,26 @@ func (r *Recovery) readLog(last uint64) error {
 	return nil
 }
 
-// Run applies all entries of the log, whether or not they were committed, and creates the new
+// readCommands adds an entry that is not in the table to the plan.
+func (r *Recovery) readCommands(entry raft.Log) error {
+	discarded := r.cfg.Before != nil && entry.Index >= *r.cfg.Before
+	e, _, err := legacy.DecodeEntry(entry.Data)
+	if err != nil {
+		if discarded && !Refused(err) {
+			return nil
+		}
+		return badEntry(entry.Index, err)
+	}
+	r.Plan.LastStamp = time.UnixMilli(e.StampMs).UTC()
+	if discarded && entry.Index == *r.cfg.Before {
+		for _, c := range e.Commands {
+			r.Plan.Calls = append(r.Plan.Calls, describeCall(c))
+		}
+	}
+	return nil
+}
+
+// Run applies all entries that it does not discard, whether or not they were committed, and creates the new
 // cluster. Its tokens are larger than any that the old cluster can have issued. The new cluster ID
 // keeps out the members of the old cluster. After an interruption, Run must be repeated, and the
 // node refuses to start before that.
@@ -215,12 +240,16 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 
 // applyLog applies the entries that are not in the table yet.
 func (r *Recovery) applyLog() error {
-	// replay returns its errors, so nothing calls fatal.
-	a, err := newApplier(r.dir, clock.New(clock.Config{Wall: time.Now}), watch.New(1), r.cfg.Logger, nil, func() bool { return false })
+	a, err := newOfflineApplier(r.dir, r.cfg.Logger)
 	if err != nil {
 		return err
 	}
-	return a.replay(context.Background(), r.Plan.LastIndex)
+	return a.replay(context.Background(), r.Plan.LastIndex-r.Plan.Discarded)
+}
+
+// newOfflineApplier returns an applier for replay, which returns its errors instead of calling fatal.
+func newOfflineApplier(dir *store.Dir, log *slog.Logger) (*applier, error) {
+	return newApplier(dir, clock.New(clock.Config{Wall: time.Now}), watch.New(1), log, nil, func() bool { return false })
 }
 
 // Close closes the data directory. It is unchanged unless Run was called.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
-	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/internal/keys"
-	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/store"
 )
@@ -19,8 +18,8 @@ import (
 // StoredKeys reads the keys in the data directory of a stopped node.
 type StoredKeys struct{ dir *store.Dir }
 
-// OpenStoredKeys opens a data directory, and updates its table from its log as the node would at its next start. The
-// caller must close the result.
+// OpenStoredKeys opens a data directory, and updates its table from its log as the node would at its next start. It
+// stops before an entry that cannot be applied, and logs what it leaves out. The caller must close the result.
 func OpenStoredKeys(ctx context.Context, dataDir string, log *slog.Logger) (*StoredKeys, error) {
 	return OpenEncryptedKeys(ctx, dataDir, nil, log)
 }
@@ -30,27 +29,40 @@ func OpenEncryptedKeys(ctx context.Context, dataDir string, encryption crypt.Rin
 	if err := checkDataDir(dataDir); err != nil {
 		return nil, err
 	}
-	dir, err := store.Open(dataDir, store.Options{
+	log = cmp.Or(log, slog.New(slog.DiscardHandler))
+	options := store.Options{
 		Fatal:      func(error) {}, // each write also returns its error
 		StallLimit: time.Minute, Logger: log, Keys: encryption,
-	})
+	}
+	dir, err := store.Open(dataDir, options)
+	recovering := errors.Is(err, store.ErrUnfinished)
+	if recovering { // Unlike other work, a recovery has a whole table at each step.
+		options.Work = store.WorkRecover
+		dir, err = store.Open(dataDir, options)
+	}
 	if err != nil {
 		return nil, bootstrap.Refusef("%w", err)
 	}
-	if err := updateTable(ctx, dir, log); err != nil {
+	err = updateTable(ctx, dir, log, recovering)
+	if err != nil && !errors.Is(err, errBadEntry) {
 		return nil, errors.Join(err, dir.Close())
+	}
+	last, _ := dir.Logs().LastIndex() // It cannot fail.
+	if applied := dir.Table().Applied(); applied < last {
+		reason := cmp.Or(err, errors.New("this node has not applied them"))
+		log.Warn("the export leaves out the last log entries", "from", applied+1, "to", last, "reason", reason)
 	}
 	return &StoredKeys{dir}, nil
 }
 
-func updateTable(ctx context.Context, dir *store.Dir, log *slog.Logger) error {
-	a, err := newApplier(dir, clock.New(clock.Config{Wall: time.Now}), watch.New(1), log, nil, func() bool { return false })
+func updateTable(ctx context.Context, dir *store.Dir, log *slog.Logger, recovering bool) error {
+	a, err := newOfflineApplier(dir, log)
 	if err != nil {
 		return err
 	}
 	if lost, err := readLostNote(dir); err != nil {
 		return err
-	} else if lost != nil {
+	} else if lost != nil || recovering {
 		return a.replayAll(ctx)
 	}
 	mark, err := dir.OpenCommitMark()

@@ -55,7 +55,11 @@ func buildAndRun(m *testing.M) int {
 	} else {
 		os.Setenv("CGO_ENABLED", "0") // as in releases; it also shares compiled packages with the plain binary
 	}
-	if err := faults.Build(context.Background(), nil, args...); err != nil {
+	overlay, err := plantPanic(dir)
+	if err != nil {
+		panic(err)
+	}
+	if err := faults.Build(context.Background(), overlay, args...); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -226,6 +226,9 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 		return fmt.Errorf("the table already has entry %d", applied)
 	}
 	w := tx.table.writer
+	if len(w.writes) > 0 { // A panic has interrupted the previous commit.
+		*w = batchWriter{}
+	}
 	w.dueFloor, w.pointers = d.dueFloor, tx.meta.FeatureLevel() >= layoutLevel
 	for _, r := range tx.putRows {
 		w.putRow(r)

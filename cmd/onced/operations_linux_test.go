@@ -182,9 +182,10 @@ func (g *guide) restore() {
 }
 
 func (g *guide) recover() {
+	g.command("onced recover --before") // TestBadEntry in e2e runs it.
 	g.loseDisks(1, 3)
 	g.stop(2)
-	_, created, _ := strings.Cut(g.run(2, "onced recover", "Created", "--node-id n2", "--node-id n2 <<<"+g.clusterID), "Created")
+	_, created, _ := strings.Cut(g.run(2, "onced recover --data-dir", "Created", "--node-id n2", "--node-id n2 <<<"+g.clusterID), "Created")
 	g.clusterID = hexID.FindString(created)
 	g.rebuildFrom(2)
 }

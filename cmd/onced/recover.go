@@ -13,7 +13,8 @@ import (
 
 type recoverCommand struct {
 	offlineFlags
-	Yes string `placeholder:"CLUSTER_ID" help:"Confirm with the cluster's ID instead of typing it."`
+	Before *uint64 `placeholder:"INDEX" help:"Discard this log entry and all later ones, if no node can apply it."`
+	Yes    string  `placeholder:"CLUSTER_ID" help:"Confirm with the cluster's ID instead of typing it."`
 }
 
 // Run describes the consequences, asks for confirmation, and creates the new cluster.
@@ -22,6 +23,7 @@ func (c *recoverCommand) Run(a *cli.App) (err error) {
 	if err != nil {
 		return err
 	}
+	settings.Before = c.Before
 	recovery, err := cluster.PlanRecovery(settings)
 	if err != nil {
 		return cli.OfflineError(err)
@@ -68,11 +70,23 @@ func printPlan(w io.Writer, p cluster.RecoveryPlan) {
 	fmt.Fprintf(t, "last known members\t%s\n", strings.Join(members, ", "))
 	fmt.Fprintf(t, "last log entry\tterm %d, index %d, written at %s\n", p.LastTerm, p.LastIndex, p.LastStamp.Format(time.RFC3339))
 	fmt.Fprintf(t, "last entry in the table\tindex %d\n", p.Applied)
+	for _, call := range p.Calls {
+		fmt.Fprintf(t, "first discarded entry\t%s\n", call)
+	}
 	t.Flush()
 	if p.Removed {
 		fmt.Fprintln(w, "\nWARNING: This node was removed from the cluster. It does not have later records.")
 	}
-	fmt.Fprintf(w, `
+	if p.Discarded > 0 {
+		fmt.Fprintf(w, `
+Continue only if EVERY node says that entry %d cannot be applied.
+
+  - That entry and all later ones, %d in total, are DISCARDED. If any node has
+    applied them, acknowledged keys are lost.
+  - Stop the call that caused it, or the new cluster fails too.
+`, p.LastIndex+1-p.Discarded, p.Discarded)
+	} else {
+		fmt.Fprintf(w, `
 Recover a cluster only if a majority of its nodes is lost for good.
 
   - Records that other nodes have acknowledged and this node does not have are
@@ -81,8 +95,10 @@ Recover a cluster only if a majority of its nodes is lost for good.
     term and, within it, the highest index.
   - The last %d log entries of this node may not have been acknowledged. All of
     them take effect.
-  - This node becomes a new cluster with a new ID. The old nodes must never
+`, p.Undecided)
+	}
+	fmt.Fprint(w, `  - This node becomes a new cluster with a new ID. The old nodes must never
     start again with their data directories: a majority of them would continue
     the old cluster.
-`, p.Undecided)
+`)
 }
