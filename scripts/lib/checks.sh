@@ -432,12 +432,14 @@ check_campaign() { campaign --duration 20m --encrypt; }
 # Each fuzz target gets a number of inputs instead of a time limit, because Go sometimes reports a run
 # that reaches its time limit as failed (golang/go#75804).
 check_fuzz() {
-	local targets file target code=0
+	local targets file target inputs code=0
 	targets=$(git grep -o '^func Fuzz[A-Za-z0-9_]*' -- '*_test.go') || return
 	while IFS=: read -r file target; do
 		target=${target#func }
 		printf '%s %s\n' "$file" "$target"
-		go_test -run '^$' -fuzz "^$target\$" -fuzztime 500000x -timeout 20m "./$(dirname "$file")" </dev/null || code=1
+		inputs=500000
+		[[ $target != FuzzCalls ]] || inputs=5000 # Each of its inputs has hundreds of calls.
+		go_test -run '^$' -fuzz "^$target\$" -fuzztime "${inputs}x" -fuzzminimizetime 20x -timeout 20m "./$(dirname "$file")" </dev/null || code=1
 	done <<<"$targets"
 	return $code
 }
