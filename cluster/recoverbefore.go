@@ -21,7 +21,7 @@ func (r *Recovery) planDiscard(index uint64) error {
 	if routes := r.dir.Table().Meta().Routes; routes != nil && routes.Gap == (onced.Gap{Cause: onced.GapRecover}) {
 		last = max(last, applied+1) // An interrupted recovery may have deleted the log.
 	}
-	if index <= applied || index > last {
+	if index <= max(applied, 1) || index > last {
 		return bootstrap.Refusef("--before is %d, but this node has applied all entries up to %d, and its log ends at %d; "+
 			"pass the entry that its error names", index, applied, r.Plan.LastIndex)
 	}

@@ -45,7 +45,7 @@ func (eraser) AwaitPurge(context.Context) (onced.PurgeStatus, error) { return on
 func newCaller(t *testing.T, choices []byte) *caller {
 	k := new(keys.Calls)
 	c := &caller{t: t, choices: choices, calls: k, reserves: map[onced.ID]onced.ReserveRequest{}}
-	c.node = newDirectNode(t, pick[uint32](c, fsm.Version, fsm.Version, fsm.Version, 11, 10, 9, 7, fsm.BaseLevel))
+	c.node = newDirectNode(t, pick[uint32](c, fsm.Version, fsm.Version, pick[uint32](c, 11, 10, 9, 7, fsm.BaseLevel)))
 	c.api = httpapi.New(httpapi.Config{
 		Cluster: c.node, Authenticator: httpapi.NoAuth{}, Routes: k.Routes(), Eraser: eraser{k},
 		Keeper: k, Markers: k, History: k, Lookups: k, Guards: k, Transfer: k, ImportMaxKeys: pick[int64](c, 0, 0, 3),
@@ -116,7 +116,7 @@ func (c *caller) response() *onced.Response {
 
 func (c *caller) run() {
 	for len(c.choices) > 0 {
-		pick(c, c.reserve, c.reserve, c.reserve, c.reserve, c.step, c.step, c.step, c.hold, c.hold, c.settle,
+		pick(c, c.begin, c.begin, c.reserve, c.reserve, c.reserve, c.step, c.hold, c.hold, c.settle, c.settle,
 			c.wait, c.wait, c.ask, c.transfer, c.writeValue, c.administer)(c.id())
 		c.check()
 	}

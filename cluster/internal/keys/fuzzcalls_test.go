@@ -16,7 +16,7 @@ import (
 func (c *caller) subject() *onced.Subject {
 	guards := []onced.Guard{{}, {Label: "order", Name: "g"}, {Label: "order", Name: "h", AcrossAccounts: true}}
 	return &onced.Subject{
-		Labels: map[string]string{"order": pick(c, "1", "1", "2")}, OncePer: pick(c, guards...), OneAtATime: pick(c, guards...),
+		Labels: map[string]string{"order": pick(c, "1", string(c.ids[0].Key))}, OncePer: pick(c, guards...), OneAtATime: pick(c, guards...),
 	}
 }
 
@@ -50,9 +50,16 @@ func (c *caller) newReserve(id onced.ID) onced.ReserveRequest {
 		r.Subject = c.subject()
 	}
 	if r.OnLapse != onced.Retry && c.often() {
-		r.Pays = &onced.Payment{Order: []string{pick(c, "1", "1", "2")}, Proof: c.often(), Probes: c.rarely(), Within: pick(c, 0, time.Second)}
+		r.Pays = &onced.Payment{Order: []string{pick(c, "1", string(c.ids[0].Key), string(id.Key))}, Proof: c.often(), Probes: c.rarely(), Within: pick(c, 0, time.Second)}
 	}
 	return r
+}
+
+// begin replaces one of the keys with an unused one, because most calls for an old key are refused.
+func (c *caller) begin(id onced.ID) {
+	id.Scope, id.Key = c.scope(), onced.Key(fmt.Sprint("k", len(c.history)))
+	c.ids[pick(c, 0, 1, 2)] = id
+	c.reserve(id)
 }
 
 func (c *caller) reserve(id onced.ID) {
@@ -82,10 +89,19 @@ func (c *caller) sendReserve(r onced.ReserveRequest) {
 		pick(c, c.wait, c.settle, c.hold, c.transfer, c.administer)(pick(c, r.ID, c.id()))
 	}
 	switch q := result.Question; {
-	case q == nil && r.Steps:
+	case q == nil && r.Steps && !c.rarely():
 		c.step(r.ID)
 	case q == nil:
-		pick(c, c.hold, c.wait)(r.ID)
+		if c.often() {
+			c.hold(r.ID)
+			return
+		}
+		c.advance(r.Lease + pick(c, 0, time.Minute, time.Minute)) // The holder has crashed, and its client retries.
+		if r.Pays != nil {
+			r.Pays = new(*r.Pays)
+			r.Pays.Answer = onced.OrderAnswer{}
+		}
+		c.sendReserve(r)
 	case q.Order && r.Pays != nil:
 		r.Pays = new(*r.Pays)
 		r.Pays.Answer = onced.OrderAnswer{Token: q.Token, Status: pick(c, onced.OrderUnpaid, onced.OrderUnpaid, onced.OrderUnpaid,
