@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -39,6 +40,14 @@ type ProblemForm struct {
 	Cluster *Identity // of a node that refuses a call for another cluster
 }
 
+// lastRefusal saves an overloaded process from encoding the same refusal again and again.
+var lastRefusal atomic.Pointer[encodedProblem]
+
+type encodedProblem struct {
+	body problemBody
+	json string
+}
+
 // EncodeProblem returns a problem as JSON.
 func EncodeProblem(p *onced.Problem, form ProblemForm) []byte {
 	info := p.Code.Info()
@@ -59,7 +68,15 @@ func EncodeProblem(p *onced.Problem, form ProblemForm) []byte {
 		record.Response = nil
 		b.Record = newRecord(record)
 	}
-	return encode(b)
+	if p.Refused == "" {
+		return encode(b)
+	}
+	last := lastRefusal.Load()
+	if last == nil || last.body != b {
+		last = &encodedProblem{b, string(encode(b))}
+		lastRefusal.Store(last)
+	}
+	return []byte(last.json)
 }
 
 // DecodeProblem decodes an error response. Anything that is not a problem with a known code, such as a
