@@ -197,7 +197,7 @@ func memory(pids []int) (sum int64, err error) {
 // diskUsage returns the disk space of all files below dir. Holes in files do not count.
 func diskUsage(dir string) (sum int64, err error) {
 	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() {
+		if err == nil && !entry.IsDir() && filepath.Ext(path) != ".tmp" { // A node's ballast does not depend on its keys.
 			var info fs.FileInfo
 			if info, err = entry.Info(); err == nil {
 				sum += info.Sys().(*syscall.Stat_t).Blocks * 512

@@ -32,7 +32,7 @@ type Options struct {
 	Versions    []Version
 	Callers     []int     // of the closed loops
 	Peak        float64   // payments per second; 0 = measure it
-	Factors     []float64 // rates of arrivals, as multiples of the highest peak
+	Factors     []float64 // rates of arrivals, as multiples of each version's peak
 	Duration    time.Duration
 	Connections int
 	Dir         string
@@ -58,7 +58,7 @@ func Compare(ctx context.Context, r *report.Report, entry string, o Options) err
 		for i, v := range versions {
 			f := figures{report: r, title: fmt.Sprintf("%s at %g×", entry, factor), version: v.Name}
 			err := o.withSetup(ctx, entry, v, func(s *setup) error {
-				return o.overload(ctx, s, f, factor*slices.Max(peaks), peaks[i])
+				return o.overload(ctx, s, f, factor*peaks[i], peaks[i])
 			})
 			if err != nil {
 				return fmt.Errorf("%s, %s: %w", f.title, v.Name, err)
