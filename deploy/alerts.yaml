@@ -17,7 +17,7 @@ groups:
             Check that two of three nodes run and can reach each other's cluster port. If `onced status` reports a healthy
             cluster, Prometheus cannot scrape the leader.
       - alert: OncedCallsUndecided
-        expr: sum by (namespace, job) (rate(onced_undecided_calls_total[2m])) > 0
+        expr: sum by (namespace, job) (rate(onced_undecided_calls_total[2m]) > 0 or rate(onced_overloaded_reserves_total[2m])) > 0
         for: 3m
         labels: {severity: critical}
         annotations:
@@ -287,7 +287,7 @@ groups:
           summary: "{{ $labels.instance }} refuses requests because of {{ $labels.reason }}."
           description: |-
             The refused requests did not run. Check whether your service has become slow. If it can handle more requests,
-            raise the setting in the `reason` label.
+            raise the setting in the `reason` label. The reason `cluster` means that [onced is overloaded](docs/performance.md#overload).
       - alert: OncedBreakerOpen
         expr: rate(onced_gateway_overloaded_total{reason="breaker"}[2m]) > 0
         for: 2m

@@ -1079,7 +1079,7 @@ paths:
     get:
       operationId: readyz
       tags: [node]
-      summary: Check that the node is a voter, has a leader, is caught up, and has disk space.
+      summary: Check that the node is a voter, has a leader, is caught up, and has disk space unless no majority has.
       description: A node that is not ready responds with `503 unavailable`.
       security: []
       responses:
