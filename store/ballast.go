@@ -10,6 +10,7 @@ import (
 )
 
 const (
+	maxBallast    = 64 << 20
 	ballastPieces = 4
 	// slackBytes stay free for the small writes that do not call makeRoom, such as directories and Raft's vote.
 	slackBytes = 1 << 20
@@ -44,7 +45,7 @@ func (d *Dir) KeepBallast() (Space, error) {
 	if err != nil || b.files.FS != vfs.Default {
 		return s, err
 	}
-	size := min(s.Total/3, 64<<20) / ballastPieces
+	size := min(s.Total/3, maxBallast) / ballastPieces
 	// As much as a piece stays free for the write that has just released one.
 	for b.pieces < ballastPieces && s.Free >= 2*size {
 		file, err := b.files.Create(b.nextPath(), vfs.WriteCategoryUnspecified)

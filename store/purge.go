@@ -60,7 +60,7 @@ func (t *Table) PurgeCost() (bytes uint64, err error) {
 // purge purges the files that are selected.
 func (t *Table) purge(ctx context.Context, selected func(pebble.SSTableInfo) bool, report func(string)) error {
 	err := t.maintain(ctx, func(ctx context.Context, d *db) error {
-		if err := d.compactGarbage(ctx, selected, report); err != nil {
+		if err := d.compactGarbage(ctx, t.files, selected, report); err != nil {
 			return err
 		}
 		report("waiting for Pebble to delete the replaced files")
@@ -99,7 +99,7 @@ func (t *Table) Generation() (name string) {
 	return name
 }
 
-func (d *db) compactGarbage(ctx context.Context, selected func(pebble.SSTableInfo) bool, report func(string)) error {
+func (d *db) compactGarbage(ctx context.Context, f files, selected func(pebble.SSTableInfo) bool, report func(string)) error {
 	if err := d.flush(); err != nil {
 		return err
 	}
@@ -123,7 +123,12 @@ func (d *db) compactGarbage(ctx context.Context, selected func(pebble.SSTableInf
 		}
 		for _, step := range steps {
 			report(fmt.Sprintf("rewriting the table, about %d MiB to go", left>>20+1))
-			if err := ctx.Err(); err != nil {
+			err := ctx.Err()
+			// A purge must not make the disk low. If it may be low already, the step may be what frees space.
+			if space, _ := f.space(); err == nil && space.Free > 2*space.Min+maxBallast {
+				err = f.reserveSpace(int64(step.bytes))
+			}
+			if err != nil {
 				return err
 			}
 			if err := d.compactStep(ctx, step); err != nil {
