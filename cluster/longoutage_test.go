@@ -28,6 +28,13 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 				return err
 			}
 		}
+		store := func(id onced.ID) func() error {
+			return func() error {
+				item := onced.Item{ID: id, State: onced.StateCompleted, Response: &onced.Response{Status: 200}, ExpiresAt: onced.InstantOf(time.Now().Add(time.Hour))}
+				_, err := n.Import(t.Context(), onced.ImportRequest{Items: []onced.Item{item}})
+				return err
+			}
+		}
 		running := onced.ReserveRequest{ID: id("running"), Owner: "o", Lease: time.Minute, Steps: true, Timeout: time.Minute}
 		held, err := n.Reserve(t.Context(), running)
 		c.must(err)
@@ -51,6 +58,7 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 		for name, call := range map[string]func() error{
 			"a new key":               reserve(onced.ReserveRequest{ID: id("new"), Wait: 30 * time.Second}),
 			"a payment without a key": reserve(onced.ReserveRequest{ID: notes.ID(notes.Keyless, id("new"))}),
+			"an import":               store(id("imported")),
 			"a new lock":              set("new", onced.IfAbsent),
 		} {
 			began := time.Now()
@@ -65,6 +73,7 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 			Timeout: time.Second,
 		}))
 		await("a holder's redirect", reserve(onced.ReserveRequest{ID: notes.ID(notes.Redirect, running.ID)}))
+		await("a notification", store(notes.ID("event", running.ID)))
 		await("a repeated lock", set("locked", onced.IfAbsent))
 		await("a result beside its lock", set("result", 0))
 		time.Sleep(time.Second)

@@ -44,7 +44,7 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 			func() float64 { return float64(n.table.Metrics().MemtableBytes) }),
 		gauge("onced_disk_free_bytes", "Free space on the disk of the data directory.",
 			func() float64 { return float64(n.diskSpace().Free) }),
-		gauge("onced_disk_floor_bytes", "Free space below which this node is not ready and transfers leadership.",
+		gauge("onced_disk_floor_bytes", "Free space below which this node leaves the work to nodes that have room.",
 			func() float64 { return float64(n.diskSpace().Min) }),
 		gauge("onced_cluster_time_seconds", "The cluster's time, in seconds since the Unix epoch. It advances only while there is a leader.",
 			func() float64 { return float64(n.table.Meta().Clock) / 1000 }),

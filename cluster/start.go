@@ -166,7 +166,7 @@ func (n *Node) assemble() error {
 	n.keyCalls = keys.New(n.ctx, keys.Config{
 		Node: keysNode{n}, Table: n.table, Watchers: n.watchers, Replays: n.replays, Findings: n.findings, Log: n.log,
 		Overloaded: &n.counters.RefusedReserves,
-		Wall: n.clock.Wall, LeaseTolerance: leaseTolerance, CheckResult: n.cfg.CheckResult,
+		Wall:       n.clock.Wall, LeaseTolerance: leaseTolerance, CheckResult: n.cfg.CheckResult,
 	})
 	n.tokenView = tokenView{
 		ctx: n.ctx, node: keysNode{n}, table: n.table, findings: n.findings,

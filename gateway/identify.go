@@ -93,7 +93,7 @@ func (o *operation) readKey(body []byte, coding string) (err error) {
 	if onced.CodeOf(err) == onced.CodeKeyRequired && o.policy.KeyOptional() && o.policy.HasPays() {
 		o.id.Scope, o.id.Key, err = keyless.Scope, keyless.NewKey(), nil
 	}
-	if err != nil {
+	if err != nil || o.policy.Observes { // An observed request runs anyway.
 		return err
 	}
 	return o.g.checkOverload(o.policy.Match, o.id.Key)

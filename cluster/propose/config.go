@@ -103,7 +103,7 @@ type Counters struct {
 	EntryBytes      atomic.Uint64
 	Frames          atomic.Uint64 // forwarded to the leader
 	FrameCommands   atomic.Uint64
-	RefusedReserves atomic.Uint64 // because the queue was full
+	RefusedReserves atomic.Uint64 // because the queue was full, or the node was overloaded
 	RefusedHolders  atomic.Uint64 // other commands, because the queue was full
 	Unknown         atomic.Uint64 // calls to Do that returned ErrUnknown
 	GaveUp          atomic.Uint64 // calls to Submit that returned a GaveUpError

@@ -11,7 +11,6 @@ const (
 	Burst = 1024
 
 	period  = 250 * time.Millisecond
-	reopen  = time.Second // after the last refusal
 	minWait = 50 * time.Millisecond
 )
 
@@ -24,17 +23,19 @@ var ErrOverloaded = Refusal(Overload, "more new keys arrive than the cluster can
 // shorter. So the backlog of an election passes. Periods end only with a result, so an outage is no overload either.
 //
 // A closed gate lets only as many keys wait as the cluster decides in a short time. That keeps the cluster busy, which a full
-// stop would not.
+// stop would not. It opens after a period without a refusal.
 type Gate struct {
 	// Floor is how many keys may wait behind a closed gate in any case.
 	Floor int
 
-	mu          sync.Mutex
-	waiting     int
-	limit       int
-	closedUntil time.Time
-	quickest    time.Duration // what the network and the disks take without a queue
-	now, last   tally
+	mu           sync.Mutex
+	waiting      int
+	limit        int
+	closed       bool
+	refusedAt    time.Time
+	overflowedAt time.Time
+	quickest     time.Duration // what the network and the disks take without a queue
+	now, last    tally
 }
 
 // tally describes a period.
@@ -50,21 +51,19 @@ func (t tally) isSlow() bool { return 2*t.late > t.decided }
 func (g *Gate) Refuses() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.waiting < g.limit || time.Now().After(g.closedUntil) {
-		return false
+	if g.closed && g.waiting >= g.limit {
+		g.refusedAt = time.Now()
+		return true
 	}
-	g.closedUntil = time.Now().Add(reopen)
-	return true
+	g.closed = g.closed && time.Since(g.refusedAt) < period
+	return false
 }
 
-// Overflowed says that another limit has refused a key, which keeps the queue from growing. The gate closes if the reason
-// seems to be the cluster, which works but has too many keys waiting.
+// Overflowed says that another limit has refused a key. That keeps the queue from growing, so a shorter one closes the gate.
 func (g *Gate) Overflowed() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.waiting > 2*g.limit && time.Since(g.now.began) < 2*period {
-		g.closedUntil = time.Now().Add(reopen)
-	}
+	g.overflowedAt = time.Now()
 }
 
 // Enter counts a new key as waiting. Pass the result to Leave.
@@ -89,15 +88,18 @@ func (g *Gate) Leave(entered time.Time, decided bool) {
 	if waited > period {
 		g.now.late++
 	}
+	target := minWait + 4*g.quickest
+	if waited > target && g.waiting > 2*g.limit && time.Since(g.overflowedAt) < period {
+		g.closed = true
+	}
 
 	length := time.Since(g.now.began)
 	if length < period {
 		return
 	}
-	target := minWait + 4*g.quickest
 	g.limit = max(g.Floor, int(time.Duration(g.now.decided)*target/length))
 	if g.last.isSlow() && g.now.isSlow() && g.waiting >= max(g.now.waiting, Burst) {
-		g.closedUntil = time.Now().Add(reopen)
+		g.closed = true
 	}
 	g.last, g.now = g.now, tally{began: time.Now(), waiting: g.waiting}
 }

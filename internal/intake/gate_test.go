@@ -104,3 +104,16 @@ func TestNoOverload(t *testing.T) {
 		}
 	}
 }
+
+func TestFullRouteDuringAnElection(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		gate := intake.Gate{Floor: 64}
+		gate.Leave(gate.Enter(), true)
+		for range 500 {
+			gate.Enter()
+		}
+		if gate.Overflowed(); gate.Refuses() {
+			t.Error("the keys of other routes cannot wait for the leader")
+		}
+	})
+}

@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -20,7 +19,11 @@ func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impo
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(k.node.CheckIntake(), k.node.RequireLevel(fsm.ImportLevel, "an import")); err != nil {
+	isUsers := func(i onced.Item) bool { return i.Scope != onced.InternalScope } // The notifier imports its events.
+	if err := k.node.CheckIntake(); err != nil && slices.ContainsFunc(r.Items, isUsers) {
+		return nil, err
+	}
+	if err := k.node.RequireLevel(fsm.ImportLevel, "an import"); err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject != nil || i.Declined || i.Allowed }) {
