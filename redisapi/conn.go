@@ -315,6 +315,10 @@ func (c *conn) failure(err error) string {
 	case "":
 		return ""
 	case onced.CodeUnavailable:
+		if p := onced.AsProblem(err); p.Refused == intake.Disk {
+			// After TRYAGAIN, ioredis would resend until there is room, and then lock keys for callers that have given up.
+			return "OOM " + p.Detail
+		}
 		return "TRYAGAIN " + onced.AsProblem(err).Detail
 	case onced.CodeInvalidRequest:
 		refused := unsupported{reason: reasonSize, detail: onced.AsProblem(err).Detail}

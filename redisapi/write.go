@@ -1,30 +1,31 @@
 package redisapi
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
 )
 
-// writeValues executes the writes of the batch. If the node refuses new keys, it takes the locks out, and executes the rest.
+// writeValues executes the writes of the batch. If the node refuses new keys, it takes their locks out, and executes the rest.
 // Many requests can share a connection, and one whose result is not stored would run again.
 func (c *conn) writeValues() ([]onced.ValueResult, error) {
 	r := onced.WriteValuesRequest{Tenant: c.tenant, Scope: c.database, Writes: c.writes, MaxKeys: c.server.MaxKeys}
 	results, err := c.server.Values.WriteValues(c.server.ctx, r)
-	if err == nil || onced.AsProblem(err).Refused == "" {
+	refused, ok := errors.AsType[intake.RefusedLocks](err)
+	if !ok {
 		return results, err
 	}
 	first := 0
 	for i, command := range c.commands {
-		if intake.Locks(c.writes[first]) { // Such a command has only one write.
+		if command.refusal == nil && refused.Covers(c.writes[first]) { // Such a command has only one write.
 			c.commands[i] = batched{command: command.command, refusal: err}
 		}
 		first += command.count
 	}
-	if c.writes = slices.DeleteFunc(c.writes, intake.Locks); len(c.writes) == 0 {
+	if c.writes = slices.DeleteFunc(c.writes, refused.Covers); len(c.writes) == 0 {
 		return nil, err
 	}
-	r.Writes = c.writes
-	return c.server.Values.WriteValues(c.server.ctx, r)
+	return c.writeValues()
 }

@@ -10,12 +10,15 @@ import (
 	"github.com/onced/onced/internal/intake"
 )
 
-// overloadedValues refuses each batch with a lock.
+// overloadedValues refuses the locks of some keys.
 type overloadedValues struct{ onced.Values }
 
 func (v overloadedValues) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
-	if slices.ContainsFunc(r.Writes, intake.Locks) {
-		return nil, intake.ErrOverloaded
+	for key, reason := range map[string]string{"a": intake.Overload, "b": intake.Disk, "alone": intake.NoLeader} {
+		refused := intake.RefusedLocks{Problem: onced.AsProblem(intake.Refusal(reason, "refused")), Keys: []string{key}}
+		if slices.ContainsFunc(r.Writes, refused.Covers) {
+			return nil, refused
+		}
 	}
 	return v.Values.WriteValues(ctx, r)
 }
@@ -28,7 +31,8 @@ func TestRefusedLockLeavesItsPipelineAlone(t *testing.T) {
 		{"SET result done", "+OK"},
 		{"SET other done", "+OK"},
 		{"DEL x other y", ":1"},
-		{"SETNX b running", "-TRYAGAIN"},
+		{"SETNX b running", "-OOM"},
+		{"SETNX result running", ":0"},
 		{"EXPIRE result 9", ":1"},
 		{"EXISTS a b result", ":1"},
 		{"SETNX alone running", "-TRYAGAIN"},

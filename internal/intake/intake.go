@@ -5,6 +5,7 @@
 package intake
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -44,4 +45,17 @@ func Begins(r onced.ReserveRequest) bool {
 // that is already running, even if its key is new: many applications store the result beside the lock.
 func Locks(w onced.ValueWrite) bool {
 	return w.Action == onced.SetValue && w.If&onced.IfAbsent != 0
+}
+
+// RefusedLocks is the refusal of a batch of writes, none of which was applied.
+type RefusedLocks struct {
+	*onced.Problem
+	Keys []string // the new keys that the batch would lock
+}
+
+func (r RefusedLocks) Unwrap() error { return r.Problem }
+
+// Covers reports whether w is a reason for the refusal.
+func (r RefusedLocks) Covers(w onced.ValueWrite) bool {
+	return Locks(w) && slices.Contains(r.Keys, w.Key)
 }

@@ -2,7 +2,6 @@ package keys
 
 import (
 	"context"
-	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/propose"
@@ -34,13 +33,16 @@ func (k *Calls) admit(
 	return result, unknown, err
 }
 
-// locksNewKey reports whether one of the writes would take a lock. It leaves an unreadable table to the write.
-func (k *Calls) locksNewKey(r onced.WriteValuesRequest) bool {
-	return slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool {
+// newLocks returns the keys without a value that the writes would lock. It leaves an unreadable table to the writes.
+func (k *Calls) newLocks(r onced.WriteValuesRequest) (keys []string) {
+	for _, w := range r.Writes {
 		if !intake.Locks(w) {
-			return false
+			continue
 		}
 		read, err := k.table.ReadValues(onced.ReadValuesRequest{Tenant: r.Tenant, Scope: r.Scope, Keys: []string{w.Key}, NoData: true})
-		return err == nil && read.Values[0] == nil
-	})
+		if err == nil && read.Values[0] == nil {
+			keys = append(keys, w.Key)
+		}
+	}
+	return keys
 }

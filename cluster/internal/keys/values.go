@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/intake"
 )
 
 var _ onced.Values = (*Calls)(nil)
@@ -36,7 +37,11 @@ func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, dec
 	lane.sequence++
 	c := fsm.WriteValuesCommand(r, lane.session, lane.number, lane.sequence)
 	c.Decision = decision
-	result, unknown, err := k.admit(ctx, c, propose.CallerOwner, k.locksNewKey(r))
+	locks := k.newLocks(r)
+	result, unknown, err := k.admit(ctx, c, propose.CallerOwner, len(locks) > 0)
+	if err != nil && onced.AsProblem(err).Refused != "" {
+		return nil, intake.RefusedLocks{Problem: onced.AsProblem(err), Keys: locks}
+	}
 	if unknown {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "%v", err)
 	}
