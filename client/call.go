@@ -101,12 +101,9 @@ func (k *call) next() (index int, delay time.Duration) {
 		if k.client.Rounds > 0 && !k.r.unlimited && n.tries >= k.client.Rounds {
 			continue
 		}
-		wait := max(n.notBefore.Sub(now), 0)
-		if wait == 0 {
-			return i, 0
-		}
-		if index < 0 || wait < delay {
-			index, delay = i, wait
+		// The node that has waited longest comes first. Otherwise, two silent nodes would take turns, and hide a third.
+		if index < 0 || n.notBefore.Before(k.nodes[index].notBefore) {
+			index, delay = i, max(n.notBefore.Sub(now), 0)
 		}
 	}
 	return index, delay

@@ -131,3 +131,20 @@ func TestTurnedAwayRequestsShareLogLines(t *testing.T) {
 		}
 	})
 }
+
+func TestTwoSilentNodesDoNotHideTheThird(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		c := newCombining(t, newNetwork(always(deliver)))
+		defer c.finish()
+		c.before = func(r *http.Request) *http.Response {
+			if r.URL.Hostname() == "n3" {
+				return nil
+			}
+			<-r.Context().Done()
+			return page(504, "text/plain", "")
+		}
+		if got := c.start(t.Context(), reserveOf("new"))(); got.err != nil {
+			t.Fatal(got.err)
+		}
+	})
+}

@@ -4632,7 +4632,7 @@ class Client {
     }
     for (;;) {
       const now = performance.now()
-      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
+      const node = [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
       if (Math.max(node.notBefore, now) >= deadline || background?.aborted) break
       if (node.notBefore > now) await sleep(node.notBefore - now, Boolean(background))
       const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
@@ -7892,4 +7892,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.645551dfa2e02edc')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.6f574afa6e997872')] ??= module.exports

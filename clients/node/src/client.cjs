@@ -258,7 +258,7 @@ class Client {
     }
     for (;;) {
       const now = performance.now()
-      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
+      const node = [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
       if (Math.max(node.notBefore, now) >= deadline || background?.aborted) break
       if (node.notBefore > now) await sleep(node.notBefore - now, Boolean(background))
       const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))

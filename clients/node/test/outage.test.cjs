@@ -56,6 +56,13 @@ describe('a key that is turned away', { timeout: 60_000 }, () => {
     await Promise.all(calls)
   })
 
+  it('reaches the third node after two silent ones', async t => {
+    const { client, key, state } = await setUp(t, 3, '', 0)
+    state.silent = [0, 1]
+    await client.reserve(key)
+    assert.deepEqual(state.tries, [0, 1, 2])
+  })
+
   it('gets eight tries at a load balancer', async t => {
     const { client, key } = await setUp(t, 1, 'no_leader', 8 + 7)
     await assert.rejects(client.reserve(key), { code: 'unavailable' })
