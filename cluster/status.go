@@ -291,7 +291,7 @@ func (n *Node) Ready() error {
 	case !n.isVoter():
 		return errors.New("this node is not a voter yet")
 	case low != nil && n.fullAt.Load() == nil: // In a full cluster, there may be no other node to complete and replay.
-		return fmt.Errorf("the disk of %s is nearly full: free some space; %d bytes are free, but the node needs at least %d",
+		return fmt.Errorf("the disk of %s is nearly full: free some space; %d bytes are free beyond what the node sets aside, but it needs at least %d",
 			n.cfg.DataDir, low.Free, low.Min)
 	case n.disk.dispensable.Load():
 		return errSlowDisk

@@ -187,7 +187,8 @@ func New(c Config, d Deps) (*Gateway, error) {
 	if g.Routes != nil {
 		g.Keeper = claimingKeeper{g.Keeper, g}
 	}
-	g.gated.Keeper, g.gated.gate.Floor = g.Keeper, gateFloor
+	g.gated.Keeper = g.Keeper
+	g.gated.gate.Floor, g.gated.gate.Log = gateFloor, g.Logger
 	g.resolver = g.newResolver()
 	g.activate(cfg)
 	if g.Routes != nil {

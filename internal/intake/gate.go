@@ -2,6 +2,7 @@ package intake
 
 import (
 	"cmp"
+	"log/slog"
 	"sync"
 	"time"
 )
@@ -27,6 +28,7 @@ var ErrOverloaded = Refusal(Overload, "more new keys arrive than the cluster can
 type Gate struct {
 	// Floor is how many keys may wait behind a closed gate in any case.
 	Floor int
+	Log   *slog.Logger
 
 	mu           sync.Mutex
 	waiting      int
@@ -90,7 +92,7 @@ func (g *Gate) Leave(entered time.Time, decided bool) {
 	}
 	target := minWait + 4*g.quickest
 	if waited > target && g.waiting > 2*g.limit && time.Since(g.overflowedAt) < period {
-		g.closed = true
+		g.close()
 	}
 
 	length := time.Since(g.now.began)
@@ -99,7 +101,15 @@ func (g *Gate) Leave(entered time.Time, decided bool) {
 	}
 	g.limit = max(g.Floor, int(time.Duration(g.now.decided)*target/length))
 	if g.last.isSlow() && g.now.isSlow() && g.waiting >= max(g.now.waiting, Burst) {
-		g.closed = true
+		g.close()
 	}
 	g.last, g.now = g.now, tally{began: time.Now(), waiting: g.waiting}
+}
+
+// close requires g.mu.
+func (g *Gate) close() {
+	if !g.closed {
+		g.Log.Warn("the cluster is overloaded; refusing the excess of new keys", "waiting", g.waiting)
+	}
+	g.closed = true
 }

@@ -1,6 +1,7 @@
 package intake_test
 
 import (
+	"log/slog"
 	"sync"
 	"testing"
 	"time"
@@ -28,7 +29,7 @@ type tally struct {
 func simulate(t *testing.T, latency time.Duration, phases ...phase) []tally {
 	tallies := make([]tally, len(phases))
 	testenv.InVirtualTime(t, func(*testing.T) {
-		gate := intake.Gate{Floor: 64}
+		gate := intake.Gate{Floor: 64, Log: slog.New(slog.DiscardHandler)}
 		var keys sync.WaitGroup
 		var mu sync.Mutex
 		var free time.Time // when the cluster has decided all keys so far
@@ -107,7 +108,7 @@ func TestNoOverload(t *testing.T) {
 
 func TestFullRouteDuringAnElection(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
-		gate := intake.Gate{Floor: 64}
+		gate := intake.Gate{Floor: 64, Log: slog.New(slog.DiscardHandler)}
 		gate.Leave(gate.Enter(), true)
 		for range 500 {
 			gate.Enter()
