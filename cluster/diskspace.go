@@ -22,6 +22,9 @@ const (
 	handOverInterval  = 10 * time.Second // between two attempts to transfer leadership
 	reclaimInterval   = 5 * time.Second
 	fullLease         = 5 * time.Second // how long the cluster counts as full after a member has last said so
+	// stragglerGrace is how long a full cluster waits for its last node. Equal disks do not get their space back at the same
+	// moment, and the rush of new keys would stop a node that is still low.
+	stragglerGrace = 20 * time.Second
 
 	fullDetail = "the cluster refuses new keys, because its disks are nearly full"
 )
@@ -29,14 +32,14 @@ const (
 // watchDiskSpace regularly checks the free space of the disk. If it is too low, the node accepts no snapshots, and transfers
 // leadership to a voter with enough space. It is not ready, unless the cluster is full. It stops only when a write fails.
 func (n *Node) watchDiskSpace(r *raft.Raft) {
-	var lastTransfer time.Time
+	var lastTransfer, mostLowAt time.Time
 	every(n.ctx, diskSpaceInterval, func() {
 		n.checkDiskSpace()
 		n.reportFull()
 		if n.lowSpace.Load() == nil {
 			return
 		}
-		full, successor := n.surveySpace()
+		full, successor := n.surveySpace(&mostLowAt)
 		if full {
 			n.announceFull()
 		}
@@ -50,7 +53,8 @@ func (n *Node) watchDiskSpace(r *raft.Raft) {
 
 // surveySpace reports whether the cluster is full, and returns a voter that is ready and has room, or nil.
 // If no majority responds, the cluster lacks a leader, and remains as full as it was.
-func (n *Node) surveySpace() (full bool, successor *raft.Server) {
+// It sets mostLowAt while a majority is low and keys are expiring.
+func (n *Node) surveySpace(mostLowAt *time.Time) (full bool, successor *raft.Server) {
 	states := n.memberStates(n.ctx)
 	var running, withRoom int
 	for _, m := range n.memberList() {
@@ -71,7 +75,11 @@ func (n *Node) surveySpace() (full bool, successor *raft.Server) {
 	if running <= half {
 		return n.fullAt.Load() != nil, nil
 	}
-	return withRoom <= half, successor
+	due, expires, _ := n.table.NextDue()
+	if running-withRoom > half && expires && time.Until(time.UnixMilli(due)) < stragglerGrace {
+		*mostLowAt = time.Now()
+	}
+	return withRoom <= half || time.Since(*mostLowAt) < stragglerGrace, successor
 }
 
 // announceFull makes all members refuse new keys for fullLease.

@@ -81,3 +81,23 @@ func (c *virtualCluster) checkFull(i int, full, ready bool) {
 		c.t.Errorf("%s has the problems %q, want full: %t", name, problems, full)
 	}
 }
+
+func TestFullClusterWaitsForItsLastNode(t *testing.T) {
+	disks := make([]fakeDisk, 3)
+	adjust := func(cfg *cluster.Config) {
+		disk := &disks[cfg.NodeID[1]-'1']
+		disk.free.Store(enoughSpace)
+		cfg.CommitTimeout, cfg.FS = time.Second, disk.fs()
+	}
+	withVirtualNodes(t, 3, adjust, func(c *virtualCluster) {
+		c.complete(c.reserve(onced.ReserveRequest{ID: id("expiring"), Retention: 10 * time.Second}), 200)
+		disks[1].free.Store(lowSpace)
+		disks[2].free.Store(lowSpace)
+		time.Sleep(5 * time.Second)
+		disks[1].free.Store(enoughSpace)
+		time.Sleep(15 * time.Second)
+		c.checkFull(0, true, true)
+		time.Sleep(15 * time.Second)
+		c.checkFull(0, false, true)
+	})
+}
