@@ -116,7 +116,11 @@ func openLocked(path string, o Options, lock io.Closer) (*Dir, error) {
 	d := &Dir{files: newFiles(yieldingFS{disk, spare}, path, g), log: o.Logger, lock: lock, health: health, work: o.Work, segmentSize: segmentBytes}
 	d.files.ballast = spare
 	d.files.crypt.SetRing(o.Keys)
-	if err := d.open(dbOptions{o.CacheBytes, tableMemtableBytes, o.Logger}); err != nil {
+	memtable := uint64(tableMemtableBytes)
+	if s, _ := d.Space(); s.Total > 0 { // On a small disk, one flush could take more than the floor of free space.
+		memtable = min(memtable, max(s.Total/32, 1<<20))
+	}
+	if err := d.open(dbOptions{o.CacheBytes, memtable, o.Logger}); err != nil {
 		return nil, errors.Join(g.explain(err), d.Close())
 	}
 	d.keepOwner()
