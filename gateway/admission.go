@@ -114,6 +114,10 @@ func (o *operation) reserve(left time.Duration) admission.Result {
 // conflict if the node's own table has the completed record. All other requests fail, and the client has to retry
 // them.
 func (o *operation) replayWithoutSlot() (onced.ReserveResult, error) {
+	defer o.g.gated.reads.Add(-1)
+	if o.g.gated.reads.Add(1) > maxReads && !o.g.gated.hasSeen(o.id.Key) {
+		return onced.ReserveResult{}, o.g.overloaded(o.policy)
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), o.g.RequestTimeout)
 	defer cancel()
 	rec, err := o.g.Keeper.Get(ctx, onced.GetRequest{ID: o.id, Stale: true})

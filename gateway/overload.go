@@ -17,10 +17,15 @@ type gatedKeeper struct {
 	onced.Keeper
 	gate intake.Gate
 	seen [1 << 17]atomic.Uint32 // hashes of keys, which displace each other
+
+	reads atomic.Int64 // in flight, for requests without a slot
 }
 
 // gateFloor is enough keys to fill batches.
 const gateFloor = 64
+
+// maxReads limits how many unseen keys of full routes are read at once, only to find out whether they are replays.
+const maxReads = 32
 
 var seenSeed = maphash.MakeSeed()
 
@@ -28,6 +33,11 @@ var seenSeed = maphash.MakeSeed()
 func (k *gatedKeeper) place(key onced.Key) (*atomic.Uint32, uint32) {
 	hash := maphash.Comparable(seenSeed, key)
 	return &k.seen[hash%uint64(len(k.seen))], uint32(hash >> 32)
+}
+
+func (k *gatedKeeper) hasSeen(key onced.Key) bool {
+	place, hash := k.place(key)
+	return place.Load() == hash
 }
 
 // Reserve implements onced.Keeper. The first reserve of a key does not wait for a running operation, so that it measures only
@@ -49,7 +59,7 @@ func (k *gatedKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (once
 
 // checkOverload returns an error if the request is a part of the excess.
 func (g *Gateway) checkOverload(route string, key onced.Key) error {
-	if place, hash := g.gated.place(key); place.Load() == hash || !g.gated.gate.Refuses() {
+	if g.gated.hasSeen(key) || !g.gated.gate.Refuses() {
 		return nil
 	}
 	g.Meter.Overloaded(route, "cluster")

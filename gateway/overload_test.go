@@ -27,6 +27,7 @@ func (k *strainedKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (o
 
 func (k *strainedKeeper) Get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
 	k.reads.Add(1)
+	time.Sleep(time.Millisecond)
 	return k.Keeper.Get(ctx, r)
 }
 
@@ -60,5 +61,25 @@ func TestOverloadedClusterIsLeftAlone(t *testing.T) {
 				s.t.Errorf("%d of 600 possible requests ran, and the refusals called the cluster %d times", s.runs, k.reads.Load())
 			}
 		})
+	})
+}
+
+func TestFullRouteLimitsItsReads(t *testing.T) {
+	runTill(t, Config{Routes: []Route{plainRoute}}, func(s *till) {
+		s.pay("paid").want(201)
+		k := &strainedKeeper{Keeper: s.g.Keeper}
+		s.g.Keeper = k
+		s.g.config.Load().limiters[plainRoute.Match].limit.Store(0)
+		var refused []<-chan tillReply
+		for i := range 100 {
+			refused = append(refused, s.begin(func() tillReply { return s.pay(fmt.Sprint("new-", i)) }))
+		}
+		s.pay("paid").want(201)
+		for _, reply := range refused {
+			(<-reply).want(503)
+		}
+		if got := k.reads.Load(); got != 33 {
+			s.t.Errorf("the gateway read %d keys, want 32 new ones and the retry", got)
+		}
 	})
 }
