@@ -24,6 +24,7 @@ const (
 type ballast struct {
 	files     files        // its FS does not call makeRoom
 	refusedAt atomic.Int64 // when a compaction last failed for lack of space, in Unix milliseconds
+	claimed   atomic.Int64 // by the writes in progress
 
 	mu     sync.Mutex
 	pieces uint64 // how many exist
@@ -66,16 +67,23 @@ func (d *Dir) KeepBallast() (Space, error) {
 	return s, nil
 }
 
+// claim makes room for a write, and keeps concurrent writes from counting on the same room until done is called.
+func (b *ballast) claim(bytes int64) (done func()) {
+	if b == nil {
+		return func() {}
+	}
+	b.claimed.Add(bytes)
+	b.makeRoom(0, 0)
+	return func() { b.claimed.Add(-bytes) }
+}
+
 // makeRoom releases pieces until a write fits or only keep are left. It reports whether the write may fit.
 func (b *ballast) makeRoom(bytes int64, keep uint64) bool {
-	if b == nil {
-		return true
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for {
 		s, err := b.files.space()
-		if err != nil || s.Total == 0 || s.Free >= uint64(bytes)+slackBytes {
+		if err != nil || s.Total == 0 || s.Free >= uint64(bytes+b.claimed.Load())+slackBytes {
 			return true
 		}
 		if b.pieces <= keep {

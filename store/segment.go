@@ -102,7 +102,7 @@ func (f files) createSegment(number uint64, start segmentStart, size, frame int6
 		header = binary.BigEndian.AppendUint64(header, n)
 	}
 	binary.BigEndian.PutUint64(header, xxhash.Sum64(header[8:]))
-	f.ballast.makeRoom(s.size, 0)
+	defer f.ballast.claim(s.size)()
 	path := f.path(logDir, segmentName(number))
 	file, err := f.OpenReadWrite(path+tmpSuffix, vfs.WriteCategoryUnspecified)
 	if err != nil {

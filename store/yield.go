@@ -38,7 +38,7 @@ type yieldingFile struct {
 
 func (f yieldingFile) Write(p []byte) (int, error) {
 	runtime.Gosched()
-	f.ballast.makeRoom(int64(len(p)), 0)
+	defer f.ballast.claim(int64(len(p)))()
 	return f.File.Write(p)
 }
 
