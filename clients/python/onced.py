@@ -3304,13 +3304,16 @@ class Operation:
         others know when it has started at the latest if this process fails."""
         return not self.expired and time.monotonic() - self.renewed < min(self.lease, 1)
 
-    def confirm(self):
+    def confirm(self, deadline: float = 0) -> None:
         """Renews the lease until the operation can start. If the lease has expired in the meantime, others may have
         concluded that the operation never happened, so it must not start (section 3.3 of the specification)."""
+        deadline = deadline or time.monotonic() + CALL_TIMEOUT
         try:
             while not self.is_fresh():
                 if self.expired:
                     raise OncedError("unavailable", "the lease expired before the operation started, so it did not run")
+                if time.monotonic() > deadline:
+                    raise OncedError("unavailable", "this process or the cluster is overloaded; nothing was started")
                 self.renew(CALL_TIMEOUT)
         except OncedError as error:
             self.end("not-executed")
@@ -4272,7 +4275,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         with self.as_current():  # The lookup of the order can need the account.
             return super().reserve(wait)
 
-    def confirm(self) -> None:
+    def confirm(self, deadline: float = 0) -> None:
         """Starts the watchdog, or ends the attempt. Only the steps need a fresh lease, because they have the effects."""
         try:
             self.order = self.order or self.named.order_of(self.text)
@@ -5482,8 +5485,10 @@ _refusal_logged_at = [0]  # in seconds
 
 def _should_log(error: OncedError) -> bool:
     """Keys that are turned away get one line per second."""
+    if not error._refused:
+        return True
     last, _refusal_logged_at[0] = _refusal_logged_at[0], int(time.monotonic())
-    return not error._refused or last != _refusal_logged_at[0]
+    return last != _refusal_logged_at[0]
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -7295,10 +7300,10 @@ class _Middleware:
     def _wait_of(self, request: Request) -> float:
         return self.navigation_wait if _is_navigation(request) else self.wait
 
-    def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
+    def confirm(self, operation: Operation, request: Request | None = None, deadline: float = 0) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
         try:
-            operation.confirm()
+            operation.confirm(deadline)
             return operation
         except OncedError as error:
             return self.refuse_reserve(error, request)
@@ -7462,6 +7467,37 @@ async def _end_async(middleware: _Middleware, operation: Operation, recorder: _R
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Renews the reservations that have become too old while their requests waited for the event loop.
+#
+# They take turns. If thousands were renewed at once, each would be too old again when the loop returns to it.
+
+_MAX_CONFIRMING = 32
+_turns = weakref.WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore]()
+
+
+def _is_stale(operation: Any) -> bool:
+    return isinstance(operation, Operation) and not operation.is_fresh()
+
+
+async def _confirm_in_turn(middleware: _Middleware, operation: Any, request: Request) -> Any:
+    """Is like _Middleware.confirm."""
+    deadline = time.monotonic() + CALL_TIMEOUT
+    turns = _turns.setdefault(asyncio.get_running_loop(), asyncio.Semaphore(_MAX_CONFIRMING))
+    try:
+        await turns.acquire()
+    except asyncio.CancelledError:
+        _in_background(_abandon, operation)
+        raise
+    try:
+        while True:  # Even after a renewal in the background, confirm must restart the timeout.
+            operation = await _in_thread(middleware.confirm, operation, request, deadline, if_canceled=_abandon)
+            if not _is_stale(operation):
+                return operation
+    finally:
+        turns.release()
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The middleware for ASGI, such as FastAPI and Starlette.
 
 
@@ -7531,8 +7567,8 @@ class ASGIMiddleware(_Middleware):
             operation = admitted
             if not isinstance(admitted, _Reply):
                 operation = await _begin_async(self, route, request, admitted)
-            while isinstance(operation, Operation) and not operation.is_fresh():
-                operation = await _in_thread(self.confirm, operation, request, if_canceled=_abandon)
+            if _is_stale(operation):
+                operation = await _confirm_in_turn(self, operation, request)
             if isinstance(operation, _Reply):
                 await channel.send_reply(operation)
             else:

@@ -282,6 +282,49 @@ class EventLoop(Case, unittest.IsolatedAsyncioTestCase):
             await self.check_once(requests)
         self.assertIn("a/renew", self.sent)
 
+    async def test_never_recent_enough(self):
+        """Each renewal is too old when it returns, or when the loop sees it. The request ends, and frees its key."""
+        now, renew, jumps = time.monotonic, self.client.renew, []
+        is_fresh = onced.Operation.is_fresh
+        self.client.renew = lambda *args, **options: renew(*args, **options) if len(jumps) < 20 else self.fail("no end")
+        for key, in_loop in ("a", False), ("b", True):
+            def check_late(operation, in_loop=in_loop):
+                if in_loop == (threading.current_thread() is threading.main_thread()):
+                    jumps.append(4)
+                return is_fresh(operation)
+
+            with mock.patch.object(time, "monotonic", lambda: now() + sum(jumps)), \
+                    mock.patch.object(onced.Operation, "is_fresh", check_late):
+                status, problem = await self.start([key], lease=600)[0]
+                self.assertEqual((status, problem["retry"]), (503, "same_key"))
+                eventually(lambda key=key: self.record(key)["state"] == "key_not_found")
+        self.assertEqual(self.runs, [])
+
+    async def test_old_reservations_take_turns(self):
+        """A request that is canceled frees its key, whether it is its turn or not."""
+        stale, seen = onced._stale if MODULES else onced, []
+        in_thread, confirming, proceed = stale._in_thread, [], threading.Event()
+
+        def is_fresh(operation):
+            return threading.current_thread() is not threading.main_thread() or seen.append(operation)
+
+        def run(function, *args, **options):
+            if function.__name__ != "confirm":
+                return in_thread(function, *args, **options)
+            confirming.append(args)
+            return in_thread(lambda: proceed.wait(TIMEOUT) and function(*args), **options)
+
+        with mock.patch.multiple(stale, _MAX_CONFIRMING=2, _in_thread=run), mock.patch.object(onced.Operation, "is_fresh", is_fresh):
+            requests = self.start()
+            await asyncio.to_thread(eventually, lambda: len(seen) == 3)
+            turns = len(confirming)
+            for task in self.middleware.running:
+                task.cancel()
+            await asyncio.wait(requests)
+        proceed.set()
+        self.assertEqual(turns, 2)
+        eventually(lambda: all(self.record(key)["state"] == "key_not_found" for key in KEYS))
+
     async def test_canceled(self):
         self.gather(3)
         arrival, requests = self.hold("on_batch"), self.start()

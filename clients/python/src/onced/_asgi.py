@@ -17,10 +17,10 @@ from ._hooks import _current, _watch_route
 from ._limits import CALL_TIMEOUT
 from ._middleware import _Middleware
 from ._observe import _Observation
-from ._operation import Operation, _abandon
 from ._recorder import _Recorder, _Reply
 from ._refusals import _own_error
 from ._request import Request
+from ._stale import _confirm_in_turn, _is_stale
 from ._unmatched import _Passage, _passage_of
 from ._workers import _in_thread
 
@@ -91,8 +91,8 @@ class ASGIMiddleware(_Middleware):
             operation = admitted
             if not isinstance(admitted, _Reply):
                 operation = await _begin_async(self, route, request, admitted)
-            while isinstance(operation, Operation) and not operation.is_fresh():
-                operation = await _in_thread(self.confirm, operation, request, if_canceled=_abandon)
+            if _is_stale(operation):
+                operation = await _confirm_in_turn(self, operation, request)
             if isinstance(operation, _Reply):
                 await channel.send_reply(operation)
             else:

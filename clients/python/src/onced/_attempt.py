@@ -105,7 +105,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         with self.as_current():  # The lookup of the order can need the account.
             return super().reserve(wait)
 
-    def confirm(self) -> None:
+    def confirm(self, deadline: float = 0) -> None:
         """Starts the watchdog, or ends the attempt. Only the steps need a fresh lease, because they have the effects."""
         try:
             self.order = self.order or self.named.order_of(self.text)

@@ -393,10 +393,10 @@ class _Middleware:
     def _wait_of(self, request: Request) -> float:
         return self.navigation_wait if _is_navigation(request) else self.wait
 
-    def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
+    def confirm(self, operation: Operation, request: Request | None = None, deadline: float = 0) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
         try:
-            operation.confirm()
+            operation.confirm(deadline)
             return operation
         except OncedError as error:
             return self.refuse_reserve(error, request)

@@ -156,13 +156,16 @@ class Operation:
         others know when it has started at the latest if this process fails."""
         return not self.expired and time.monotonic() - self.renewed < min(self.lease, 1)
 
-    def confirm(self):
+    def confirm(self, deadline: float = 0) -> None:
         """Renews the lease until the operation can start. If the lease has expired in the meantime, others may have
         concluded that the operation never happened, so it must not start (section 3.3 of the specification)."""
+        deadline = deadline or time.monotonic() + CALL_TIMEOUT
         try:
             while not self.is_fresh():
                 if self.expired:
                     raise OncedError("unavailable", "the lease expired before the operation started, so it did not run")
+                if time.monotonic() > deadline:
+                    raise OncedError("unavailable", "this process or the cluster is overloaded; nothing was started")
                 self.renew(CALL_TIMEOUT)
         except OncedError as error:
             self.end("not-executed")

@@ -76,5 +76,7 @@ _refusal_logged_at = [0]  # in seconds
 
 def _should_log(error: OncedError) -> bool:
     """Keys that are turned away get one line per second."""
+    if not error._refused:
+        return True
     last, _refusal_logged_at[0] = _refusal_logged_at[0], int(time.monotonic())
-    return not error._refused or last != _refusal_logged_at[0]
+    return last != _refusal_logged_at[0]
