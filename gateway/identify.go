@@ -27,9 +27,10 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	asksLater := mayPass && !o.policy.Authorize.IsZero()                  // nor does it wait for the service
 	var accountErr, keyErr error
 	if !keyInBody {
-		if keyErr = o.readKey(nil, ""); keyErr == intake.ErrOverloaded { // Checking the caller can be expensive.
-			return keyErr
-		}
+		keyErr = o.readKey(nil, "")
+	}
+	if intake.IsOverload(keyErr) { // Checking the caller can be expensive.
+		return keyErr
 	}
 	if !asksLater {
 		accountErr = o.identifyCaller()

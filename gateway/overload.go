@@ -63,5 +63,5 @@ func (g *Gateway) checkOverload(route string, key onced.Key) error {
 		return nil
 	}
 	g.Meter.Overloaded(route, "cluster")
-	return intake.ErrOverloaded
+	return intake.Overloaded()
 }

@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/audit"
@@ -30,8 +29,8 @@ func (c *call) reserve() error {
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
 	result, err := c.reserveKey(ctx, r)
-	if err == intake.ErrOverloaded {
-		time.Sleep(c.refusals.delay())
+	if intake.IsOverload(err) {
+		c.refusals.wait(ctx, c.RequestTimeout)
 	}
 	if err != nil {
 		return err

@@ -1,15 +1,15 @@
 package httpapi
 
 import (
+	"context"
 	"runtime"
 	"sync"
 	"time"
 )
 
 const (
-	refusalsPerCore = 1500 // per second, which takes about a tenth of a core
-	refusalBurst    = 250 * time.Millisecond
-	maxRefusalDelay = 3 * time.Second // is shorter than a try of the clients
+	refusalsPerCore = 400 // per second, which takes less than a tenth of a core
+	refusalBurst    = time.Second
 )
 
 // refusalPace slows down a flood of individual reserves that an overloaded node refuses. Most of the cost of such a call is HTTP.
@@ -19,11 +19,14 @@ type refusalPace struct {
 	next time.Time
 }
 
-// delay returns how long the next refusal must wait. It is negative unless there is a flood.
-func (p *refusalPace) delay() time.Duration {
+// wait returns at once unless there is a flood. Then it waits for the turn of this refusal, for limit, or for the end of ctx.
+func (p *refusalPace) wait(ctx context.Context, limit time.Duration) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	delay := min(max(time.Until(p.next), -refusalBurst), maxRefusalDelay)
+	delay := min(max(time.Until(p.next), -refusalBurst), limit)
 	p.next = time.Now().Add(delay + time.Second/time.Duration(refusalsPerCore*runtime.GOMAXPROCS(0)))
-	return delay
+	p.mu.Unlock()
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+	}
 }

@@ -1,7 +1,9 @@
 package httpapi
 
 import (
+	"context"
 	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,19 +17,25 @@ func TestOnlyAFloodOfRefusalsIsDelayed(t *testing.T) {
 		for _, step := range []struct {
 			pause    time.Duration
 			refusals int
+			patience time.Duration // of the callers
 			want     time.Duration // for the last one
 		}{
-			{0, rate / 5, 0},
-			{time.Second, rate, 750 * time.Millisecond},
-			{0, 10 * rate, 3 * time.Second},
-			{4 * time.Second, rate / 5, 0},
+			{0, rate / 2, time.Minute, 0},
+			{time.Second, 2 * rate, time.Minute, time.Second},
+			{0, 3 * rate, time.Minute, 2 * time.Second},
+			{0, rate, time.Second / 2, time.Second / 2},
+			{2 * time.Second, rate / 2, time.Minute, 0},
 		} {
 			time.Sleep(step.pause)
-			var got time.Duration
+			ctx, cancel := context.WithTimeout(t.Context(), step.patience)
+			start := time.Now()
+			var calls sync.WaitGroup
 			for range step.refusals {
-				got = max(pace.delay(), 0).Round(10 * time.Millisecond)
+				calls.Go(func() { pace.wait(ctx, 2*time.Second) })
 			}
-			if got != step.want {
+			calls.Wait()
+			cancel()
+			if got := time.Since(start).Round(10 * time.Millisecond); got != step.want {
 				t.Errorf("%+v: got %v", step, got)
 			}
 		}

@@ -15,9 +15,6 @@ const (
 	minWait = 50 * time.Millisecond
 )
 
-// ErrOverloaded is the problem for a key that a gate refuses.
-var ErrOverloaded = Refusal(Overload, "more new keys arrive than the cluster can store")
-
 // Gate refuses the new keys that exceed what the cluster can decide. It is safe for concurrent use.
 //
 // It closes when keys have waited longer than a period for two periods in a row, and their queue is long and has not become

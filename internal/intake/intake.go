@@ -25,6 +25,12 @@ func Refusal(reason, detail string) error {
 	return &onced.Problem{Code: onced.CodeUnavailable, Refused: reason, Detail: detail, RetryAfter: time.Second}
 }
 
+// Overloaded returns the problem for a key that a Gate refuses.
+func Overloaded() error { return Refusal(Overload, "more new keys arrive than the cluster can store") }
+
+// IsOverload reports whether err is such a problem.
+func IsOverload(err error) bool { return err != nil && onced.AsProblem(err).Refused == Overload }
+
 // Continues reports whether r is a step, an answer, or a resume, all of which belong to a request that was admitted.
 func Continues(r onced.ReserveRequest) bool {
 	return r.Step != nil ||

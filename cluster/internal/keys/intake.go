@@ -13,20 +13,22 @@ import (
 // This file turns new keys away (spec §3.8). It judges by this node's table, which can lag. Then a key is refused whose
 // caller has not received a reservation yet, and that is as safe as any other failed reserve.
 
-// admit is like Node.Submit, but can refuse the command of a new key.
-func (k *Calls) admit(
-	ctx context.Context, c *command.Command, source propose.OwnerSource, isNew bool,
-) (result fsm.Result, unknown bool, err error) {
-	if !isNew {
-		return k.node.Submit(ctx, c, source)
-	}
+// checkIntake returns an error if a new key must be refused now.
+func (k *Calls) checkIntake() error {
 	if err := k.node.CheckIntake(); err != nil {
-		return result, false, err
+		return err
 	}
 	if k.gate.Refuses() {
 		k.overloaded.Add(1)
-		return result, false, intake.ErrOverloaded
+		return intake.Overloaded()
 	}
+	return nil
+}
+
+// submitNew is like Node.Submit, and measures how long the new key waits.
+func (k *Calls) submitNew(
+	ctx context.Context, c *command.Command, source propose.OwnerSource,
+) (result fsm.Result, unknown bool, err error) {
 	entered := k.gate.Enter()
 	result, unknown, err = k.node.Submit(ctx, c, source)
 	k.gate.Leave(entered, err == nil)

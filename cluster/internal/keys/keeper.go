@@ -90,12 +90,18 @@ func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.
 			return onced.ReserveResult{}, err
 		}
 	}
+	submit := k.node.Submit
+	if intake.Begins(r) && row.StateAt(k.table.Meta().Clock) == onced.StateAbsent {
+		if err := k.checkIntake(); err != nil {
+			return onced.ReserveResult{}, err
+		}
+		submit = k.submitNew
+	}
 	source := propose.CallerOwner
 	if r.Owner == "" {
 		r.Owner, source = rand.Text()+r.OwnerSuffix, propose.GeneratedOwner
 	}
-	isNew := intake.Begins(r) && row.StateAt(k.table.Meta().Clock) == onced.StateAbsent
-	result, _, err := k.admit(ctx, fsm.ReserveCommand(r), source, isNew)
+	result, _, err := submit(ctx, fsm.ReserveCommand(r), source)
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
