@@ -10,6 +10,8 @@ import (
 
 func TestRunningOperationsUseTheHoldersQueue(t *testing.T) {
 	lock, result := onced.ValueWrite{Action: onced.SetValue, If: onced.IfAbsent}, onced.ValueWrite{Action: onced.SetValue}
+	answer := &onced.Payment{}
+	answer.Answer.Token = 1
 	values := func(writes ...onced.ValueWrite) *command.Command {
 		return fsm.WriteValuesCommand(onced.WriteValuesRequest{Writes: writes}, "s", 0, 1)
 	}
@@ -22,6 +24,8 @@ func TestRunningOperationsUseTheHoldersQueue(t *testing.T) {
 		"a lock":                 {values(lock), true},
 		"a step":                 {fsm.ReserveCommand(onced.ReserveRequest{Step: &onced.Step{}}), false},
 		"a resume":               {fsm.ReserveCommand(onced.ReserveRequest{Operation: &onced.Call{Resume: 1}}), false},
+		"an answer":              {fsm.ReserveCommand(onced.ReserveRequest{Pays: answer}), false},
+		"an internal record":     {fsm.ReserveCommand(onced.ReserveRequest{ID: onced.ID{Scope: onced.InternalScope}}), false},
 		"a result beside a lock": {values(lock, result), false},
 	} {
 		var p proposal

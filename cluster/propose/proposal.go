@@ -103,9 +103,13 @@ func (p *proposal) classify(cmd *command.Command) {
 }
 
 // mayBeginWork reports whether cmd has nothing that shows it to be a part of a running operation.
+// The leader receives only commands from the other nodes, so it cannot ask package intake.
 func mayBeginWork(cmd *command.Command) bool {
 	if r := cmd.GetReserve(); r != nil {
-		return r.Step == nil && r.Operation.GetResume() == 0
+		return r.Step == nil &&
+			r.Pays.GetToken() == 0 &&
+			r.Operation.GetResume() == 0 &&
+			r.Id.GetScope() != onced.InternalScope
 	}
 	if v := cmd.GetWriteValues(); v != nil {
 		return !slices.ContainsFunc(v.Writes, func(w *command.ValueWrite) bool { return w.Conditions&uint32(onced.IfAbsent) == 0 })

@@ -114,7 +114,9 @@ func (r *Retrier) repeat(ctx context.Context, cmd *command.Command) (result Resu
 			return result, unknown, nil
 		case !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNotApplied):
 			return Result{}, unknown, err
-		case errors.Is(err, ErrOverloaded) && cmd.GetReserve() != nil && mayBeginWork(cmd), errors.Is(err, ErrClosed), leader.Elsewhere:
+		case errors.Is(err, ErrOverloaded) && cmd.GetReserve() != nil && mayBeginWork(cmd),
+			errors.Is(err, ErrClosed),
+			leader.Elsewhere:
 			return Result{}, unknown, r.gaveUp(unknown, err, nil)
 		}
 		if !pause(ctx, backoff, changed) {
