@@ -57,7 +57,8 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		began := time.Now()
 		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), k.remainingWait(), k.check(i))
-		if f == nil || f.final && !k.outlasts(ctx, i, f.problem.Refused) {
+		isDecided := f == nil || f.final && !k.outlasts(ctx, i, f.problem.Refused)
+		if isDecided {
 			c.respondedAt[i].Store(time.Now().UnixNano())
 			if role == wire.RoleFollower {
 				c.findLeader(i)
@@ -67,7 +68,8 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 			}
 			return k.uncertain || f.earlier, f.problem
 		}
-		k.uncertain = k.uncertain || f.earlier || !f.unsent && !f.final
+		mayHaveApplied := !f.unsent && !f.final
+		k.uncertain = k.uncertain || f.earlier || mayHaveApplied
 		r.op = "" // Later tries are sent alone, so that a batch that always fails cannot make the call fail.
 		if f.final && len(k.nodes) == 1 && k.nodes[i].refusals > 0 {
 			continue // The other nodes behind a load balancer need no pause.

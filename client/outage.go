@@ -54,7 +54,7 @@ func (k *call) outlasts(ctx context.Context, i int, reason string) bool {
 	return len(others) > 0
 }
 
-// watch returns the watch of node i, and starts one if there is none.
+// watch probes node i in the background until it responds. Concurrent calls share the probes.
 func (c *Client) watch(i int) *nodeWatch {
 	w := &nodeWatch{known: make(chan struct{})}
 	if running, ok := c.watches.LoadOrStore(i, w); ok {

@@ -137,7 +137,8 @@ func (d *Dir) open(o dbOptions) error {
 	if legacy.IsDir(d.files.root) {
 		return fmt.Errorf("opening %s: %w; stop all nodes, and run onced migrate for each one", d.files.root, ErrNeedsMigration)
 	}
-	_ = d.files.removeUnfinished(d.files.root) // This releases the ballast. The next steps explain a failure.
+	// This releases the ballast, so that checkWritable has room. That explains a failure better, and openFiles tries again.
+	_ = d.files.removeUnfinished(d.files.root)
 	if err := d.files.checkWritable(); err != nil {
 		return err
 	}
