@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -98,10 +99,16 @@ func (c smallCluster) load(duration time.Duration, expiry func() time.Time) map[
 	return keys
 }
 
-// fillUp fills the disks with keys that expire 15 seconds after it returns.
+// fillUp fills the disks with keys that expire soon after it returns. A slow machine gets longer and longer rounds.
 func (c smallCluster) fillUp() map[string]time.Time {
-	expires := time.Now().Add(45 * time.Second)
-	keys := c.load(30*time.Second, func() time.Time { return expires })
+	keys := map[string]time.Time{}
+	for round := 30 * time.Second; !c.isFull(); round *= 2 {
+		if round > 2*time.Minute {
+			c.t.Fatal("the disks do not fill up")
+		}
+		expires := time.Now().Add(round + 20*time.Second)
+		maps.Copy(keys, c.load(round, func() time.Time { return expires }))
+	}
 	for _, n := range c.Nodes {
 		node := c.only(n)
 		eventually(c.t, func() error {
@@ -112,6 +119,12 @@ func (c smallCluster) fillUp() map[string]time.Time {
 		})
 	}
 	return keys
+}
+
+func (c smallCluster) isFull() bool {
+	m, err := c.Nodes[0].Metrics(c.t.Context())
+	c.must(err)
+	return m[`onced_finding{kind="disks_full"}`] != 0
 }
 
 // wantReplays checks the keys that have not expired.

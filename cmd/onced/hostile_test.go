@@ -70,22 +70,30 @@ func storeHostileTexts(t *testing.T, api, redisAddr string) map[onced.Key]*onced
 		Observed:  []onced.ObservedCount{{Route: hostileText, Result: onced.ObservedFirst, Count: 1}},
 		Unmatched: []onced.UnmatchedCount{{Request: hostileText, Count: 1}},
 	}))
-	for _, setting := range []string{"1", "2"} { // The second route would hide the key of the first.
-		claim := onced.RouteClaim{Purpose: onced.ClaimUse, Route: onced.Route{
-			Service: hostileText, Name: hostileText, Match: hostileText, RetentionMs: time.Hour.Milliseconds(),
-			Settings: []onced.RouteSetting{{Name: hostileText, Value: hostileText + setting}},
-		}}
-		must(k.ClaimRoutes(t.Context(), []onced.RouteClaim{claim}))
-		if setting == "1" {
-			must(k.Reserve(t.Context(), onced.ReserveRequest{ID: onced.ID{Key: "routed"}, RouteDigest: claim.Digest()}))
-		}
-	}
+	must(k.Reserve(t.Context(), onced.ReserveRequest{ID: onced.ID{Key: "routed"}, RouteDigest: claimHostileRoute(t, api, "1")}))
 	conn, err := net.Dial("tcp", redisAddr)
 	must(conn, err)
 	redis := newRedisConn(t, conn)
 	redis.want("SET "+strconv.Quote(hostileText+hostileHeader)+" running", "+OK")
 	redis.want(strconv.Quote(hostileText+hostileHeader), "-")
 	return responses
+}
+
+// claimHostileRoute returns the digest of the route. The cluster refuses a second setting, which would hide the key of the first.
+func claimHostileRoute(t *testing.T, api, setting string) string {
+	k, err := client.New(client.Config{Nodes: []string{api}, Timeout: timeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close(t.Context())
+	claim := onced.RouteClaim{Purpose: onced.ClaimUse, Route: onced.Route{
+		Service: hostileText, Name: hostileText, Match: hostileText, RetentionMs: time.Hour.Milliseconds(),
+		Settings: []onced.RouteSetting{{Name: hostileText, Value: hostileText + setting}},
+	}}
+	if _, err := k.ClaimRoutes(t.Context(), []onced.RouteClaim{claim}); err != nil {
+		t.Fatal(err)
+	}
+	return claim.Digest()
 }
 
 // hostileServer stands for a service, or a node of a modified release, whose texts are all hostile.
@@ -129,6 +137,7 @@ func TestHostileTexts(t *testing.T) {
 	backup := filepath.Join(t.TempDir(), "backup")
 	runHostile := func(t *testing.T, args ...string) (stdout, both string) {
 		t.Helper()
+		claimHostileRoute(t, node.api, "2") // The cluster forgets a refusal after onced.RefusalMemory.
 		stdout, stderr, _ := invoke(t, []string{"ONCED_NODES=" + node.api}, args...)
 		wantSafe(t, stdout)
 		wantSafe(t, stderr)
