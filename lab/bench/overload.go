@@ -38,7 +38,7 @@ func parseOverload(args []string) (*overloadCommand, error) {
 	f.StringVar(&c.commit, "baseline-commit", "", "also build and measure this `commit`")
 	f.Var((*numbers)(&c.Callers), "callers", "`numbers` of callers with which to find the peak")
 	f.Float64Var(&c.Peak, "peak", 0, "assume a peak of this number of `payments` per second instead of measuring it")
-	f.DurationVar(&c.Duration, "duration", 20*time.Second, "how long payments arrive")
+	f.DurationVar(&c.Duration, "duration", 40*time.Second, "how long payments arrive")
 	f.IntVar(&c.runs, "runs", 3, "number of runs; the report has their medians")
 	f.IntVar(&c.Connections, "connections", 8000, "most open requests; further arrivals are reported as unsent")
 	f.StringVar(&c.out, "out", "bench-results", "`directory` for overload.md and overload.json")

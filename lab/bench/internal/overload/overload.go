@@ -45,54 +45,77 @@ func Compare(ctx context.Context, r *report.Report, entry string, o Options) err
 	if r.Run%2 == 1 {
 		slices.Reverse(versions)
 	}
-	var peaks []float64
 	for _, v := range versions {
-		peak, err := o.findPeak(ctx, entry, v)
-		if err != nil {
+		if err := o.measure(ctx, r, entry, v); err != nil {
 			return fmt.Errorf("%s, %s: %w", entry, v.Name, err)
-		}
-		peaks = append(peaks, peak)
-		r.Add(report.Metric{Name: entry + ", peak", Unit: "per second", Higher: true}, v.Name, peak)
-	}
-	for _, factor := range o.Factors {
-		for i, v := range versions {
-			f := figures{report: r, title: fmt.Sprintf("%s at %g×", entry, factor), version: v.Name}
-			err := o.withSetup(ctx, entry, v, func(s *setup) error {
-				return o.overload(ctx, s, f, factor*peaks[i], peaks[i])
-			})
-			if err != nil {
-				return fmt.Errorf("%s, %s: %w", f.title, v.Name, err)
-			}
 		}
 	}
 	return nil
 }
 
-func (o Options) findPeak(ctx context.Context, entry string, v Version) (peak float64, err error) {
+// measure finds the peak both before and after the overload, because the speed of a shared machine drifts.
+func (o Options) measure(ctx context.Context, r *report.Report, entry string, v Version) error {
+	before, err := o.closedRates(ctx, entry, v)
+	if err != nil {
+		return err
+	}
+	var results []result
+	for _, factor := range o.Factors {
+		f := figures{report: r, title: fmt.Sprintf("%s at %g×", entry, factor), version: v.Name}
+		loop, rate := newOpenLoop(), factor*slices.Max(before)
+		if err := o.withSetup(ctx, entry, v, func(s *setup) error { return o.overload(ctx, s, f, loop, rate) }); err != nil {
+			return err
+		}
+		results = append(results, result{f, loop, rate})
+	}
+	after, err := o.closedRates(ctx, entry, v)
+	if err != nil {
+		return err
+	}
+	peak := 0.0
+	for i := range before {
+		peak = max(peak, (before[i]+after[i])/2)
+	}
+	r.Add(report.Metric{Name: entry + ", peak", Unit: "per second", Higher: true}, v.Name, peak)
+	for _, m := range results {
+		m.addOutcomes(m.loop, m.rate, peak, o.Duration.Seconds())
+	}
+	return nil
+}
+
+// result is an overload that has ended.
+type result struct {
+	figures
+	loop *openLoop
+	rate float64
+}
+
+// closedRates returns the successes per second for each number of callers.
+func (o Options) closedRates(ctx context.Context, entry string, v Version) (rates []float64, err error) {
 	if o.Peak > 0 {
-		return o.Peak, nil
+		return []float64{o.Peak}, nil
 	}
 	err = o.withSetup(ctx, entry, v, func(s *setup) error {
 		for _, callers := range o.Callers {
 			began, paid := time.Now(), s.paid.Load()
-			result := s.closedLoop(ctx, callers, o.Duration/4)
+			result := s.closedLoop(ctx, callers, o.Duration/8)
 			rate := float64(s.paid.Load()-paid) / time.Since(began).Seconds()
-			peak = max(peak, rate)
+			rates = append(rates, rate)
 			fmt.Fprintf(o.Progress, "%s, %s: %.0f successes per second with %d callers; %d refusals or failures\n",
 				entry, v.Name, rate, callers, result.Failed())
 		}
 		return ctx.Err()
 	})
-	return peak, err
+	return rates, err
 }
 
-func (o Options) overload(ctx context.Context, s *setup, f figures, rate, peak float64) (err error) {
+func (o Options) overload(ctx context.Context, s *setup, f figures, loop *openLoop, rate float64) (err error) {
 	fmt.Fprintf(o.Progress, "%s, %s: %.0f arrivals per second; the leader is http://%s (log: %s)\n",
 		f.title, f.version, rate, s.leader.API, s.leader.Log)
 	if s.gateway.Running() {
 		fmt.Fprintf(o.Progress, "the gateway is process %d, with http://%s/metrics\n", s.gateway.PID(), s.gateway.API)
 	}
-	loop, groups := newOpenLoop(), s.groups()
+	groups := s.groups()
 	stop := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() { loop.printProgress(o.Progress, stop) })
@@ -112,7 +135,6 @@ func (o Options) overload(ctx context.Context, s *setup, f figures, rate, peak f
 	if s.cluster.Leader(ctx) != s.leader {
 		f.note("the leader changed")
 	}
-	f.addOutcomes(loop, rate, peak, o.Duration.Seconds())
 	f.addUsage(groups)
 	f.add(report.Metric{Name: "keys that ran twice", IsFault: true}, float64(s.service.ranTwice()))
 	// In this order, a key whose lease expires in between is not missed.
