@@ -12,6 +12,7 @@ const (
 	Burst = 1024
 
 	period  = 250 * time.Millisecond
+	calm    = 2 * time.Second // Refused callers return in waves, and each wave would flood an open gate.
 	minWait = 50 * time.Millisecond
 )
 
@@ -21,7 +22,7 @@ const (
 // shorter. So the backlog of an election passes. Periods end only with a result, so an outage is no overload either.
 //
 // A closed gate lets only as many keys wait as the cluster decides in a short time. That keeps the cluster busy, which a full
-// stop would not. It opens after a period without a refusal.
+// stop would not. It opens after some time without a refusal.
 type Gate struct {
 	// Floor is how many keys may wait behind a closed gate in any case.
 	Floor int
@@ -54,7 +55,7 @@ func (g *Gate) Refuses() bool {
 		g.refusedAt = time.Now()
 		return true
 	}
-	g.closed = g.closed && time.Since(g.refusedAt) < period
+	g.closed = g.closed && time.Since(g.refusedAt) < calm
 	return false
 }
 

@@ -118,3 +118,11 @@ func TestFullRouteDuringAnElection(t *testing.T) {
 		}
 	})
 }
+
+func TestGateStaysClosedBetweenWaves(t *testing.T) {
+	wave := phase{length: 6 * time.Second, rate: 3 * capacity}
+	got := simulate(t, time.Millisecond, wave, phase{length: time.Second, rate: 500}, wave)
+	if second := got[2]; second.longest > 200*time.Millisecond {
+		t.Errorf("the second wave has built a queue: %+v", second)
+	}
+}
