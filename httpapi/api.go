@@ -81,9 +81,8 @@ func (c Config) withDefaults() Config {
 
 type api struct {
 	Config
-	limits   batchLimits
-	refusals refusalPace
-	source   eventSource
+	limits batchLimits
+	source eventSource
 
 	decoding chan struct{} // full while a large body is decoded
 

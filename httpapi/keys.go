@@ -28,10 +28,7 @@ func (c *call) reserve() error {
 	// A reserve ends when its client disconnects, because nobody would run the operation.
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
-	result, err := c.reserveKey(ctx, r)
-	if intake.IsOverload(err) {
-		c.refusals.wait(ctx, c.RequestTimeout)
-	}
+	result, err := c.reserveKey(intake.Individual(ctx), r)
 	if err != nil {
 		return err
 	}

@@ -80,6 +80,7 @@ type Calls struct {
 	log      *slog.Logger
 
 	gate       intake.Gate
+	line       *intake.Line
 	overloaded *atomic.Uint64
 
 	wall           func() int64
@@ -99,7 +100,7 @@ func New(ctx context.Context, cfg Config) Calls {
 	return Calls{
 		ctx: ctx, node: cfg.Node, table: cfg.Table, watchers: cfg.Watchers, replays: cfg.Replays, log: cfg.Log,
 		// Refusing a call costs a node almost as much as serving it. With a lower floor, refusals would crowd out the work.
-		gate: intake.Gate{Floor: intake.Burst, Log: cfg.Log}, overloaded: cfg.Overloaded,
+		gate: intake.Gate{Floor: intake.Burst, Log: cfg.Log}, line: intake.NewLine(), overloaded: cfg.Overloaded,
 		wall: cfg.Wall, leaseTolerance: cfg.LeaseTolerance, checkResult: cfg.CheckResult,
 		lanes: newLanes(fsm.Lanes), largeLanes: newLanes(1), oldGateways: oldGateways{findings: cfg.Findings},
 	}

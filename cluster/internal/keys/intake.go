@@ -13,26 +13,27 @@ import (
 // This file turns new keys away (spec §3.8). It judges by this node's table, which can lag. Then a key is refused whose
 // caller has not received a reservation yet, and that is as safe as any other failed reserve.
 
-// checkIntake returns an error if a new key must be refused now.
-func (k *Calls) checkIntake() error {
-	if err := k.node.CheckIntake(); err != nil {
-		return err
-	}
-	if k.gate.Refuses() {
-		k.overloaded.Add(1)
-		return intake.Overloaded()
-	}
-	return nil
-}
-
-// submitNew is like Node.Submit, and measures how long the new key waits.
-func (k *Calls) submitNew(
-	ctx context.Context, c *command.Command, source propose.OwnerSource,
+// admit is like Node.Submit, but can refuse a new key. A refusal does not build the command.
+func (k *Calls) admit(
+	ctx context.Context, build func() *command.Command, source propose.OwnerSource, isNew bool,
 ) (result fsm.Result, unknown bool, err error) {
-	entered := k.gate.Enter()
-	result, unknown, err = k.node.Submit(ctx, c, source)
-	k.gate.Leave(entered, err == nil)
-	return result, unknown, err
+	if !isNew {
+		return k.node.Submit(ctx, build(), source)
+	}
+	if err := k.node.CheckIntake(); err != nil {
+		return result, false, err
+	}
+	switch {
+	case !k.gate.Refuses():
+		entered := k.gate.Enter()
+		defer func() { k.gate.Leave(entered, err == nil) }()
+	case k.line.Admits(ctx):
+		defer k.line.Leave()
+	default:
+		k.overloaded.Add(1)
+		return result, false, intake.Overloaded()
+	}
+	return k.node.Submit(ctx, build(), source)
 }
 
 // newLocks returns the keys without a value that the writes would lock. It leaves an unreadable table to the writes.

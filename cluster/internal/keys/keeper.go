@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/intake"
 )
 
@@ -90,18 +91,12 @@ func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.
 			return onced.ReserveResult{}, err
 		}
 	}
-	submit := k.node.Submit
-	if intake.Begins(r) && row.StateAt(k.table.Meta().Clock) == onced.StateAbsent {
-		if err := k.checkIntake(); err != nil {
-			return onced.ReserveResult{}, err
-		}
-		submit = k.submitNew
-	}
 	source := propose.CallerOwner
 	if r.Owner == "" {
 		r.Owner, source = rand.Text()+r.OwnerSuffix, propose.GeneratedOwner
 	}
-	result, _, err := submit(ctx, fsm.ReserveCommand(r), source)
+	isNew := intake.Begins(r) && row.StateAt(k.table.Meta().Clock) == onced.StateAbsent
+	result, _, err := k.admit(ctx, func() *command.Command { return fsm.ReserveCommand(r) }, source, isNew)
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}

@@ -28,13 +28,6 @@ func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, dec
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
-	submit := k.node.Submit
-	if locks := k.newLocks(r); len(locks) > 0 {
-		if err := k.checkIntake(); err != nil {
-			return nil, intake.RefusedLocks{Problem: onced.AsProblem(err), Keys: locks}
-		}
-		submit = k.submitNew
-	}
 	lanes := k.lanes
 	if slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool { return w.ReturnOld }) {
 		lanes = k.largeLanes
@@ -44,7 +37,11 @@ func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, dec
 	lane.sequence++
 	c := fsm.WriteValuesCommand(r, lane.session, lane.number, lane.sequence)
 	c.Decision = decision
-	result, unknown, err := submit(ctx, c, propose.CallerOwner)
+	locks := k.newLocks(r)
+	result, unknown, err := k.admit(ctx, func() *command.Command { return c }, propose.CallerOwner, len(locks) > 0)
+	if err != nil && onced.AsProblem(err).Refused != "" {
+		return nil, intake.RefusedLocks{Problem: onced.AsProblem(err), Keys: locks}
+	}
 	if unknown {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "%v", err)
 	}
