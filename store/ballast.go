@@ -25,6 +25,7 @@ type ballast struct {
 	files     files        // its FS does not call makeRoom
 	refusedAt atomic.Int64 // when a compaction last failed for lack of space, in Unix milliseconds
 	claimed   atomic.Int64 // by the writes in progress
+	isLow     atomic.Bool  // from Space.Low until Space.Enough
 
 	mu     sync.Mutex
 	pieces uint64 // how many exist
@@ -63,6 +64,9 @@ func (d *Dir) KeepBallast() (Space, error) {
 	s.Free -= min(s.Free, (ballastPieces-b.pieces)*size)
 	if b.sinceRefusal() < 2*compactionPause { // The next attempt will take all that is free again.
 		s.Free = 0
+	}
+	if s.Low() || s.Enough() {
+		b.isLow.Store(s.Low())
 	}
 	return s, nil
 }

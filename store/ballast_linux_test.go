@@ -78,8 +78,14 @@ func TestCompactionOnFullDisk(t *testing.T) {
 		must(t, table.Flush())
 	}
 	other := takeAllSpace(t, d)
-	if err := table.Purge(t.Context(), silent); !errors.Is(err, ErrNoSpace) {
-		t.Fatalf("Purge() = %v, want ErrNoSpace", err)
+	for _, isLow := range []bool{false, true} { // Only a node that is low already may go below the floor.
+		if err := table.Purge(t.Context(), silent); !errors.Is(err, ErrNoSpace) {
+			t.Fatalf("Purge() = %v, want ErrNoSpace", err)
+		}
+		if tried := d.files.ballast.refusedAt.Load() != 0; tried != isLow {
+			t.Fatalf("the disk is known to be low: %t; a compaction was tried: %t", isLow, tried)
+		}
+		wantLow(t, d, true)
 	}
 	must(t, d.Err())
 	must(t, table.db.awaitDeletions(t.Context(), d.files))

@@ -124,8 +124,8 @@ func (d *db) compactGarbage(ctx context.Context, f files, selected func(pebble.S
 		for _, step := range steps {
 			report(fmt.Sprintf("rewriting the table, about %d MiB to go", left>>20+1))
 			err := ctx.Err()
-			// A purge must not make the disk low. If it may be low already, the step may be what frees space.
-			if space, _ := f.space(); err == nil && space.Free > 2*space.Min+maxBallast {
+			// A purge must not make the disk low. If it is low already, the step may be what frees space.
+			if err == nil && (f.ballast == nil || !f.ballast.isLow.Load()) {
 				err = f.reserveSpace(int64(step.bytes))
 			}
 			if err != nil {
