@@ -88,6 +88,7 @@ final class Cluster {
                 URI node = nodes.get(index);
                 // A holder tries every node, and so does a reserve after its first round.
                 if (action.equals("reserve") && tries < nodes.size() && outage.down.contains(node)) {
+                    preferred.compareAndSet(index, (index + 1) % nodes.size());
                     continue;
                 }
                 Reply reply = binding.send(node, key, action, body.toString(), millis);

@@ -15,16 +15,17 @@ class OutageTest {
     private static final String CLUSTER = "0123456789abcdef0123456789abcdef";
 
     private final List<Integer> tries = new CopyOnWriteArrayList<>();
-    private volatile boolean othersAreDown;
+    private final List<Integer> completes = new CopyOnWriteArrayList<>();
+    private volatile List<Integer> down = List.of();
 
     @Test
     void nodesThatAreDownGetNoTryUntilTheyAreBack() throws IOException {
-        othersAreDown = true;
+        down = List.of(1, 2);
         try (var nodes = start(3, "no_leader", Integer.MAX_VALUE); var onced = connect(nodes)) {
             assertRefused(onced);
             assertRefused(onced);
             assertEquals(List.of(0, 0), tries);
-            othersAreDown = false;
+            down = List.of();
             while (!Thread.currentThread().isInterrupted()) {
                 try {
                     assertEquals(7, run(onced));
@@ -33,6 +34,15 @@ class OutageTest {
                     assertEquals("unavailable", e.code());
                 }
             }
+        }
+    }
+
+    @Test
+    void theCompleteFollowsItsReservePastANodeThatIsDown() throws IOException {
+        down = List.of(1);
+        try (var nodes = start(3, "no_leader", Integer.MAX_VALUE); var onced = connect(nodes)) {
+            assertEquals(7, run(onced));
+            assertEquals(List.of(2), completes);
         }
     }
 
@@ -74,7 +84,10 @@ class OutageTest {
             if (isTry) {
                 tries.add(address);
             }
-            if (address == 0 || !othersAreDown) {
+            if (call.equals("complete")) {
+                completes.add(address);
+            }
+            if (!down.contains(address)) {
                 boolean refuses = isTry && address == 0 && tries.size() <= refusals;
                 exchange.getResponseHeaders().set("Onced-Cluster", CLUSTER);
                 VectorNodes.send(exchange, refuses ? refusal : VectorNodes.ACCEPTED.get(call));
