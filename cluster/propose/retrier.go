@@ -109,14 +109,14 @@ func (r *Retrier) repeat(ctx context.Context, cmd *command.Command) (result Resu
 		}
 		result, err = r.cfg.Doer.Do(ctx, cmd)
 		unknown = unknown || errors.Is(err, ErrUnknown)
+		// A reserve that may have been applied is no new work. Giving up would leave its key blocked.
+		isNewKey := cmd.GetReserve() != nil && mayBeginWork(cmd) && !unknown
 		switch {
 		case err == nil:
 			return result, unknown, nil
 		case !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNotApplied):
 			return Result{}, unknown, err
-		case errors.Is(err, ErrOverloaded) && cmd.GetReserve() != nil && mayBeginWork(cmd),
-			errors.Is(err, ErrClosed),
-			leader.Elsewhere:
+		case errors.Is(err, ErrOverloaded) && isNewKey, errors.Is(err, ErrClosed), leader.Elsewhere:
 			return Result{}, unknown, r.gaveUp(unknown, err, nil)
 		}
 		if !pause(ctx, backoff, changed) {

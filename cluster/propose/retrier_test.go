@@ -184,7 +184,7 @@ func TestSubmit(t *testing.T) {
 		{"caller's owner: unknown, replayed", []error{ErrUnknown, nil}, fsm.OutcomeReplayed, CallerOwner, "result", false, false, time.Second},
 		{"caller's owner: unknown, asked", []error{ErrUnknown, nil}, fsm.OutcomeAskOrder, CallerOwner, "result", false, false, time.Second},
 		{"overloaded", []error{ErrOverloaded}, 0, GeneratedOwner, "gave up", false, false, 0},
-		{"unknown, overloaded", []error{ErrUnknown, ErrOverloaded}, 0, GeneratedOwner, "gave up", true, true, time.Second},
+		{"unknown, overloaded", []error{ErrUnknown, ErrOverloaded, nil}, fsm.OutcomeRepeated, GeneratedOwner, "result", false, false, time.Second},
 		{"unknown, shutting down", []error{errClosedInFlight, ErrClosed}, 0, GeneratedOwner, "gave up", true, true, time.Second},
 		{"invalid", []error{ErrBadCommand}, 0, GeneratedOwner, "invalid", false, false, 0},
 		{"unknown, invalid", []error{ErrUnknown, ErrBadCommand}, 0, GeneratedOwner, "invalid", false, true, time.Second},
