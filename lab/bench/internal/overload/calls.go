@@ -20,6 +20,7 @@ const (
 	accounts     = 10_000
 	numberHeader = "X-Payment" // identifies a key at the service
 	retryDelay   = 100 * time.Millisecond
+	reserveTime  = 10 * time.Second
 	commonHead   = " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n"
 )
 
@@ -99,12 +100,12 @@ func (s *service) throughGateway(ctx context.Context, c *caller, i int) error {
 	return c.send(ctx, fasthttp.StatusCreated)
 }
 
-// throughAPI is an operation that reserves a key once. If that succeeds, it keeps trying to complete the key.
+// throughAPI is an operation that reserves a key. If that succeeds, it keeps trying to complete the key.
 func (s *service) throughAPI(ctx context.Context, c *caller, i int) error {
 	key := s.data.Key(i)
 	c.setAPIHead(key, "/reserve", i)
 	c.body = s.appendReserve(append(c.body[:0], '{'), i)
-	if err := c.send(ctx, fasthttp.StatusCreated); err != nil {
+	if err := c.reserve(ctx); err != nil {
 		return err
 	}
 	s.count(i)
@@ -128,6 +129,17 @@ func (s *service) appendComplete(b, reservation []byte, i int) []byte {
 	b = append(append(b, `"token":`...), token...)
 	b = append(b, `,"response":{"status":201,"headers":[["Content-Type","application/json"]],"body":"`...)
 	return append(s.data.Append(b, escapedCharge, i), `"}}`...)
+}
+
+// reserve repeats a call that may have taken effect, as every client must. That is a 503 without the member refused.
+func (c *caller) reserve(ctx context.Context) error {
+	for start := time.Now(); ; time.Sleep(retryDelay) {
+		err := c.send(ctx, fasthttp.StatusCreated)
+		isUndecided := errors.Is(err, errRefused) && !bytes.Contains(c.response.Body(), []byte(`"refused"`))
+		if !isUndecided || time.Since(start) > reserveTime {
+			return err
+		}
+	}
 }
 
 // complete repeats the request of a holder until it is decided.
