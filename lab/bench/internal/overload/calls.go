@@ -3,6 +3,7 @@ package overload
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,7 +106,13 @@ func (s *service) throughAPI(ctx context.Context, c *caller, i int) error {
 	key := s.data.Key(i)
 	c.setAPIHead(key, "/reserve", i)
 	c.body = s.appendReserve(append(c.body[:0], '{'), i)
-	if err := c.reserve(ctx); err != nil {
+	uncertain, err := c.reserve(ctx)
+	if err != nil && uncertain {
+		c.setAPIHead(key, "/release", i)
+		c.body = append(s.data.Append(append(c.body[:0], `{"owner":"`...), load.Owner, i), `"}`...)
+		return cmp.Or(c.complete(ctx), err)
+	}
+	if err != nil {
 		return err
 	}
 	s.count(i)
@@ -131,13 +138,15 @@ func (s *service) appendComplete(b, reservation []byte, i int) []byte {
 	return append(s.data.Append(b, escapedCharge, i), `"}}`...)
 }
 
-// reserve repeats a call that may have taken effect, as every client must. That is a 503 without the member refused.
-func (c *caller) reserve(ctx context.Context) error {
+// reserve repeats a call that may have taken effect, which is a 503 without the member refused.
+// If it then fails, the caller must cancel its owner, as every client does.
+func (c *caller) reserve(ctx context.Context) (uncertain bool, err error) {
 	for start := time.Now(); ; time.Sleep(retryDelay) {
-		err := c.send(ctx, fasthttp.StatusCreated)
+		err = c.send(ctx, fasthttp.StatusCreated)
 		isUndecided := errors.Is(err, errRefused) && !bytes.Contains(c.response.Body(), []byte(`"refused"`))
+		uncertain = uncertain || isUndecided
 		if !isUndecided || time.Since(start) > reserveTime {
-			return err
+			return uncertain, err
 		}
 	}
 }
