@@ -2,14 +2,13 @@ package intake
 
 import (
 	"context"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/onced/onced/lab/testenv"
 )
 
-func TestOnlyAFloodOfIndividualCallsWaits(t *testing.T) {
+func TestOnlyIndividualCallsWait(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		line, individual := NewLine(), Individual(t.Context())
 		want := func(ctx context.Context, calls int, admitted bool, wait time.Duration) {
@@ -21,13 +20,10 @@ func TestOnlyAFloodOfIndividualCallsWaits(t *testing.T) {
 				}
 			}
 		}
-		affordable := refusalsPerCore * runtime.GOMAXPROCS(0)
-		want(t.Context(), 2*affordable, false, 0)
-		want(individual, affordable, false, 0)
+		want(t.Context(), 1, false, 0)
 		want(individual, lineTurns, true, 0)
 		want(individual, 1, false, 2*time.Second)
 
-		want(individual, affordable, false, 0)
 		time.AfterFunc(time.Second, line.Leave)
 		want(individual, 1, true, time.Second)
 	})

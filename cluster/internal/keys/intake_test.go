@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,7 +35,7 @@ func (n slowNode) Submit(_ context.Context, c *command.Command, _ propose.OwnerS
 	return results[0], false, err
 }
 
-func TestOverloadedNodeServesAFloodOfIndividualCallsLate(t *testing.T) {
+func TestOverloadedNodeServesIndividualCallsLate(t *testing.T) {
 	node := newDirectNode(t, fsm.Version)
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var refused, served atomic.Uint64
@@ -51,7 +50,7 @@ func TestOverloadedNodeServesAFloodOfIndividualCallsLate(t *testing.T) {
 		}
 
 		api := httpapi.New(httpapi.Config{Cluster: node, Authenticator: httpapi.NoAuth{}, Keeper: &k})
-		for range 250*runtime.GOMAXPROCS(0) + 100 {
+		for range 2100 {
 			calls.Go(func() {
 				w := httptest.NewRecorder()
 				api.ServeHTTP(w, httptest.NewRequest("POST", "http://localhost/v1/keys/k/reserve", strings.NewReader(`{"fingerprint":"f"}`)))
@@ -62,8 +61,8 @@ func TestOverloadedNodeServesAFloodOfIndividualCallsLate(t *testing.T) {
 				}
 			})
 		}
-		if calls.Wait(); served.Load() != 100 {
-			t.Errorf("%d calls were served, want the 100 that the node cannot afford to refuse", served.Load())
+		if calls.Wait(); served.Load() != 2048 {
+			t.Errorf("%d calls were served, want one for each turn of the line", served.Load())
 		}
 	})
 }
