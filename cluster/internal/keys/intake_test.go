@@ -45,7 +45,9 @@ func TestOverloadedNodeServesIndividualCallsLate(t *testing.T) {
 		})
 		var calls sync.WaitGroup
 		for i := 0; i < 5000 && refused.Load() == 0; i++ {
-			calls.Go(func() { k.Reserve(t.Context(), onced.ReserveRequest{ID: onced.ID{Tenant: "t", Key: "k"}, Fingerprint: "f"}) })
+			calls.Go(func() {
+				k.Reserve(t.Context(), onced.ReserveRequest{ID: onced.ID{Tenant: "t", Key: "k"}, Fingerprint: "f"})
+			})
 			time.Sleep(time.Millisecond / 2)
 		}
 
