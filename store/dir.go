@@ -137,7 +137,7 @@ func (d *Dir) open(o dbOptions) error {
 	if legacy.IsDir(d.files.root) {
 		return fmt.Errorf("opening %s: %w; stop all nodes, and run onced migrate for each one", d.files.root, ErrNeedsMigration)
 	}
-	// This releases the ballast, so that checkWritable has room. That explains a failure better, and openFiles tries again.
+	// This releases the ballast, so that checkWritable has room. If it fails, checkWritable or openFiles reports the cause.
 	_ = d.files.removeUnfinished(d.files.root)
 	if err := d.files.checkWritable(); err != nil {
 		return err

@@ -109,7 +109,7 @@ func (r *Retrier) repeat(ctx context.Context, cmd *command.Command) (result Resu
 		}
 		result, err = r.cfg.Doer.Do(ctx, cmd)
 		unknown = unknown || errors.Is(err, ErrUnknown)
-		// A reserve that may have been applied is no new work. Giving up would leave its key blocked.
+		// A reserve that may have been applied is not new work. Giving up would leave its key blocked.
 		isNewKey := cmd.GetReserve() != nil && mayBeginWork(cmd) && !unknown
 		switch {
 		case err == nil:

@@ -28,7 +28,7 @@ func Refusal(reason, detail string) error {
 // Overloaded returns the problem for a key that a Gate refuses.
 func Overloaded() error { return Refusal(Overload, "more new keys arrive than the cluster can store") }
 
-// IsOverload reports whether err is such a problem.
+// IsOverload reports whether err refuses a key because of an overload.
 func IsOverload(err error) bool { return err != nil && onced.AsProblem(err).Refused == Overload }
 
 // Continues reports whether r is a step, an answer, or a resume, all of which belong to a request that was admitted.

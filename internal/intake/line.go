@@ -12,12 +12,12 @@ const (
 
 type individualKey struct{}
 
-// Individual marks the context of a reserve that has an API request to itself.
+// Individual marks the context of a reserve that arrived in its own API request, not in a batch.
 func Individual(ctx context.Context) context.Context {
 	return context.WithValue(ctx, individualKey{}, true)
 }
 
-// Line takes the individual reserves that a Gate refuses.
+// Line lets individual reserves wait for a turn when a Gate is closed.
 //
 // Most of the cost of such a call is HTTP, and a refusal frees its connection for the next one. Refusing all of them would
 // leave no time for Raft, so they are better served late.

@@ -138,7 +138,7 @@ func (s *service) appendComplete(b, reservation []byte, i int) []byte {
 	return append(s.data.Append(b, escapedCharge, i), `"}}`...)
 }
 
-// reserve repeats a call that may have taken effect, which is a 503 without the member refused.
+// reserve repeats the call after a 503 without the member refused, because it may have taken effect.
 // If it then fails, the caller must cancel its owner, as every client does.
 func (c *caller) reserve(ctx context.Context) (uncertain bool, err error) {
 	for start := time.Now(); ; time.Sleep(retryDelay) {
