@@ -101,6 +101,7 @@ func TestDropPastKeepsWhatIsLeft(t *testing.T) {
 	if table.writer.removed != 0 {
 		t.Fatal("no range was deleted")
 	}
+	must(t, table.PurgeExpired(t.Context(), silent)) // It deletes another range.
 	left := 0
 	err := table.ListAll(ListQuery{}, func(ListRow) error { left++; return nil })
 	if _, responses := countKeys(t, table); err != nil || left != 9 || responses != 9 {

@@ -110,3 +110,19 @@ func (w *batchWriter) dropPast(now int64) {
 		w.add(pebble.InternalKeyKindRangeDelete, []byte{space}, appendTime(nil, space, min(w.dueFloor, now)))
 	}
 }
+
+// dropPast deletes those ranges without waiting for dropAfter. Otherwise, Pebble can pick a compaction that has many expired
+// rows, but only some of their deletions. On a full disk, it would repeat that one forever.
+func (t *Table) dropPast() error {
+	if _, _, err := t.NextDue(); err != nil { // It raises dueFloor.
+		return err
+	}
+	t.writes.Lock()
+	defer t.writes.Unlock()
+	return t.use(func(d *db) error {
+		meta := t.Meta()
+		w := batchWriter{pointers: meta.FeatureLevel() >= layoutLevel, dueFloor: d.dueFloor, removed: dropAfter}
+		w.dropPast(meta.Clock)
+		return w.commit(d)
+	})
+}

@@ -38,11 +38,19 @@ func (t *Table) Purge(ctx context.Context, report func(string)) error {
 // grow with the table.
 func (t *Table) PurgeExpired(ctx context.Context, report func(string)) error {
 	now := t.Meta().Clock
-	return t.purge(ctx, func(file pebble.SSTableInfo) bool {
-		return slices.ContainsFunc([]byte{spaceResponse, spaceDue}, func(space byte) bool {
+	if err := t.dropPast(); err != nil {
+		return fmt.Errorf("purging the table: %w", err)
+	}
+	// One step for both spaces would also rewrite all responses between them, which have not expired.
+	for _, space := range []byte{spaceResponse, spaceDue} {
+		hasExpired := func(file pebble.SSTableInfo) bool {
 			return reaches(file, []byte{space}) && bytes.Compare(file.Smallest.UserKey, appendTime(nil, space, now+1)) < 0
-		})
-	}, report)
+		}
+		if err := t.purge(ctx, hasExpired, report); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // PurgeCost returns about how many bytes Purge would rewrite. Most of them are the pointers under the keys of all records.
