@@ -57,8 +57,8 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		began := time.Now()
 		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), k.remainingWait(), k.check(i))
-		isDecided := f == nil || f.final && !k.outlasts(ctx, i, f.problem.Refused)
-		if isDecided {
+		isRejected := f != nil && f.final && !k.outlasts(ctx, i, f.problem.Refused)
+		if f == nil || isRejected {
 			c.respondedAt[i].Store(time.Now().UnixNano())
 			if role == wire.RoleFollower {
 				c.findLeader(i)
