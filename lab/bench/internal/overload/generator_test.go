@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
-	"slices"
 	"testing"
 	"time"
 
@@ -59,28 +58,44 @@ func TestLatencyBeginsAtScheduledArrival(t *testing.T) {
 	})
 }
 
-func TestOnlyHoldersRetry(t *testing.T) {
-	statuses := []int{503, 201, 503, 200}
-	var calls []string
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Connection", "close")
-		w.WriteHeader(statuses[len(calls)])
-		calls = append(calls, path.Base(r.URL.Path))
-		io.WriteString(w, `{"token":7}`)
-	}))
-	s, c := newService(), &caller{addr: node.Listener.Addr().String()}
-	for i, want := range []error{errRefused, nil} {
-		if err := s.throughAPI(t.Context(), c, i); !errors.Is(err, want) {
-			t.Errorf("payment %d: got %v, want %v", i, err, want)
-		}
+func TestCallsOfAPayment(t *testing.T) {
+	type reply struct {
+		verb   string
+		status int
+		body   string
 	}
-	node.Close()
-	if want := []string{"reserve", "reserve", "complete", "complete"}; !slices.Equal(calls, want) {
-		t.Errorf("got %v, want %v", calls, want)
-	}
-	s.count(0)
-	s.count(1)
-	if got := s.ranTwice(); got != 1 {
-		t.Errorf("%d keys ran twice, want only the one that was reserved", got)
+	refused, undecided := reply{"reserve", 503, `{"refused":"overloaded"}`}, reply{"reserve", 503, "{}"}
+	reserved, completed := reply{"reserve", 201, `{"token":7}`}, reply{"complete", 200, "{}"}
+	for name, c := range map[string]struct {
+		replies []reply
+		want    error
+	}{
+		"a refusal is final":               {[]reply{refused}, errRefused},
+		"a holder keeps trying":            {[]reply{reserved, {"complete", 503, "{}"}, completed}, nil},
+		"an undecided reserve is repeated": {[]reply{undecided, reserved, completed}, nil},
+		"a lost reserve is canceled":       {[]reply{undecided, refused, {"release", 200, "{}"}}, errRefused},
+	} {
+		t.Run(name, func(t *testing.T) {
+			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Connection", "close")
+				if len(c.replies) == 0 || c.replies[0].verb != path.Base(r.URL.Path) {
+					t.Errorf("got %s, want %v", r.URL.Path, c.replies)
+					return
+				}
+				w.WriteHeader(c.replies[0].status)
+				io.WriteString(w, c.replies[0].body)
+				c.replies = c.replies[1:]
+			}))
+			s := newService()
+			err := s.throughAPI(t.Context(), &caller{addr: node.Listener.Addr().String()}, 0)
+			node.Close()
+			if !errors.Is(err, c.want) || len(c.replies) > 0 {
+				t.Errorf("got %v, want %v; missing calls: %v", err, c.want, c.replies)
+			}
+			s.count(0)
+			if ran := s.ranTwice() == 1; ran != (c.want == nil) {
+				t.Errorf("the payment ran: %t", ran)
+			}
+		})
 	}
 }
