@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
@@ -95,10 +96,6 @@ func (c *customers) run(ctx context.Context, w *workload, progress func(done int
 func (c *customers) send(ctx context.Context, i int, key string, o provider.Order, loss loss, sent func()) result {
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
-	if loss == hangUp {
-		wrote := sent
-		sent = func() { wrote(); time.AfterFunc(c.charge/2, cancel) }
-	}
 	for ; ; i++ {
 		r, p, err := c.post(ctx, c.urls[i%len(c.urls)], key, o, loss, sent)
 		if loss != notLost {
@@ -145,6 +142,9 @@ func (c *customers) post(ctx context.Context, url, key string, o provider.Order,
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Idempotency-Key", key)
 	r.Header.Set(AccountHeader, Account)
+	if loss == hangUp {
+		return result{}, nil, c.sendAndHangUp(r)
+	}
 	got, err := c.http.Do(r)
 	if err != nil {
 		return result{}, nil, err
@@ -164,6 +164,19 @@ func (c *customers) post(ctx context.Context, url, key string, o provider.Order,
 		response: &response{got.StatusCode, got.Header.Get("Location"), string(text)},
 		replayed: got.Header.Get("Idempotency-Replayed") == "true",
 	}, nil, nil
+}
+
+// sendAndHangUp disconnects in the middle of the charge. A canceled http.Client may not have flushed the request yet.
+func (c *customers) sendAndHangUp(r *http.Request) error {
+	conn, err := new(net.Dialer).DialContext(r.Context(), "tcp", r.URL.Host)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := r.Write(conn); err != nil {
+		return err
+	}
+	return load.Sleep(r.Context(), c.charge/2)
 }
 
 // newProblem reads a problem document. An error without one says nothing about the outcome, so the

@@ -97,11 +97,6 @@ func TestProviderChargesEveryRequest(t *testing.T) {
 	}
 	defer p.Close()
 	w := newWorkload(60, 40, "k")
-	for i := range w.requests {
-		if w.requests[i].loss == hangUp {
-			w.requests[i].loss = crash // a client that hangs up can do so before the provider has received its request
-		}
-	}
 	newCustomers([]string{p.URL()}, Options{Concurrency: 8}).run(t.Context(), &w, nil, func() {})
 	local := p.Ledger()
 	remote, err := provider.ReadLedger(t.Context(), p.URL())
