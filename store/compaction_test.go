@@ -108,3 +108,18 @@ func TestDropPastKeepsWhatIsLeft(t *testing.T) {
 		t.Errorf("%d rows and %d responses are left, %v; expected 9", left, responses, err)
 	}
 }
+
+// TestDeletedRangeAfterOpen expects one file for each space. Without the table's time, the past would be split like the future.
+func TestDeletedRangeAfterOpen(t *testing.T) {
+	fs := vfs.NewMem()
+	d := mustOpenMem(t, fs)
+	commit(t, d.Table(), 1, func(tx *Tx) { tx.PutMeta(fsm.Meta{RaisedLevel: layoutLevel, Clock: 1 << 40}) })
+	must(t, d.Table().Flush())
+	mustClose(t, d)
+	table := mustOpenMem(t, fs).Table()
+	must(t, table.dropPast())
+	must(t, table.Flush())
+	if files := table.db.Metrics().Levels[0].TablesFlushed; files != 2 {
+		t.Errorf("the flush wrote %d files, want 2", files)
+	}
+}

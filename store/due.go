@@ -119,10 +119,11 @@ func (t *Table) dropPast() error {
 	}
 	t.writes.Lock()
 	defer t.writes.Unlock()
+	meta := t.Meta()
 	return t.use(func(d *db) error {
-		meta := t.Meta()
 		w := batchWriter{pointers: meta.FeatureLevel() >= layoutLevel, dueFloor: d.dueFloor, removed: dropAfter}
 		w.dropPast(meta.Clock)
+		w.fail(d.guard.err())
 		return w.commit(d)
 	})
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ const (
 // Purge removes all that was overwritten or deleted before the call from the table's files. The table remains in use
 // meanwhile. Purge regularly tells report what it is doing.
 func (t *Table) Purge(ctx context.Context, report func(string)) error {
-	return t.purge(ctx, func(pebble.SSTableInfo) bool { return true }, report)
+	return t.purge(ctx, report, func(pebble.SSTableInfo) bool { return true })
 }
 
 // PurgeExpired is like Purge, but only for the rows, responses, and values that have expired from the due index. Its cost does not
@@ -41,16 +42,13 @@ func (t *Table) PurgeExpired(ctx context.Context, report func(string)) error {
 	if err := t.dropPast(); err != nil {
 		return fmt.Errorf("purging the table: %w", err)
 	}
-	// One step for both spaces would also rewrite all responses between them, which have not expired.
-	for _, space := range []byte{spaceResponse, spaceDue} {
-		hasExpired := func(file pebble.SSTableInfo) bool {
+	expiredIn := func(space byte) fileSelector {
+		return func(file pebble.SSTableInfo) bool {
 			return reaches(file, []byte{space}) && bytes.Compare(file.Smallest.UserKey, appendTime(nil, space, now+1)) < 0
 		}
-		if err := t.purge(ctx, hasExpired, report); err != nil {
-			return err
-		}
 	}
-	return nil
+	// One step for both spaces would also rewrite all responses between them, which have not expired.
+	return t.purge(ctx, report, expiredIn(spaceResponse), expiredIn(spaceDue))
 }
 
 // PurgeCost returns about how many bytes Purge would rewrite. Most of them are the pointers under the keys of all records.
@@ -65,10 +63,19 @@ func (t *Table) PurgeCost() (bytes uint64, err error) {
 	return bytes, err
 }
 
-// purge purges the files that are selected.
-func (t *Table) purge(ctx context.Context, selected func(pebble.SSTableInfo) bool, report func(string)) error {
+type fileSelector func(pebble.SSTableInfo) bool
+
+// purge purges each part of the table. It continues after one that fails, because the next may free the space for it.
+func (t *Table) purge(ctx context.Context, report func(string), parts ...fileSelector) error {
 	err := t.maintain(ctx, func(ctx context.Context, d *db) error {
-		if err := d.compactGarbage(ctx, t.files, selected, report); err != nil {
+		err := d.flush()
+		if err != nil {
+			return err
+		}
+		for _, part := range parts {
+			err = cmp.Or(err, d.compactGarbage(ctx, t.files, part, report))
+		}
+		if err != nil {
 			return err
 		}
 		report("waiting for Pebble to delete the replaced files")
@@ -107,10 +114,7 @@ func (t *Table) Generation() (name string) {
 	return name
 }
 
-func (d *db) compactGarbage(ctx context.Context, f files, selected func(pebble.SSTableInfo) bool, report func(string)) error {
-	if err := d.flush(); err != nil {
-		return err
-	}
+func (d *db) compactGarbage(ctx context.Context, f files, selected fileSelector, report func(string)) error {
 	var horizon pebble.SeqNum // Later writes need not be merged. Otherwise, a busy table would never be done.
 	for pass := 0; ; pass++ {
 		levels, err := d.SSTables(pebble.WithProperties())

@@ -18,7 +18,7 @@ import (
 	"github.com/onced/onced/fsm"
 )
 
-// Table is the key table. Only the state machine's goroutine writes to it, through Begin and Tx.Commit. All other
+// Table is the key table. Only the state machine's goroutine changes its content, through Begin and Tx.Commit. All other
 // methods may be called on any goroutine.
 type Table struct {
 	files  files
@@ -84,6 +84,7 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())
 	}
+	clock.Store(state.meta.Clock)
 	mover.start(d, o.memtableBytes/8)
 	return d, state, nil
 }
