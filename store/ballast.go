@@ -48,8 +48,8 @@ func (d *Dir) KeepBallast() (Space, error) {
 		return s, err
 	}
 	size := min(s.Total/3, maxBallast) / ballastPieces
-	// As much as a piece stays free for the write that has just released one.
-	for b.pieces < ballastPieces && s.Free >= 2*size {
+	// The writes in progress keep their room, and as much as a piece stays free for the next ones.
+	for b.pieces < ballastPieces && s.Free >= 2*size+uint64(b.claimed.Load()) {
 		file, err := b.files.Create(b.nextPath(), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			break

@@ -98,3 +98,12 @@ func TestCompactionOnFullDisk(t *testing.T) {
 		}
 	}
 }
+
+// TestBallastLeavesClaimedRoom checks the disk between the release of a piece and the write that needs it.
+func TestBallastLeavesClaimedRoom(t *testing.T) {
+	d := openWithBallast(t)
+	takeAllSpace(t, d)
+	defer d.files.ballast.claim(10 << 20)()
+	wantLow(t, d, true)
+	must(t, os.WriteFile(d.files.path("claimed"), make([]byte, 10<<20), 0o600))
+}
