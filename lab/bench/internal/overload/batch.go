@@ -34,11 +34,14 @@ func (s *service) throughBatch(ctx context.Context, c *caller, last int) error {
 			c.body = append(s.appendComplete(s.appendCall(c.body, "complete", i), result, i), ',')
 		case bytes.Contains(result, []byte(`"unavailable"`)):
 			c.refused++
+			if !bytes.Contains(result, []byte(`"refused"`)) { // It may have taken effect.
+				c.body = append(s.appendCancel(s.appendCall(c.body, "release", i), i), ',')
+			}
 		default:
 			return fmt.Errorf("unexpected result: %.300s", result)
 		}
 	}
-	if c.refused == batchSize {
+	if bytes.HasSuffix(c.body, []byte("[")) {
 		return nil
 	}
 	c.body = append(c.body[:len(c.body)-1], "]}"...)

@@ -109,7 +109,7 @@ func (s *service) throughAPI(ctx context.Context, c *caller, i int) error {
 	uncertain, err := c.reserve(ctx)
 	if err != nil && uncertain {
 		c.setAPIHead(key, "/release", i)
-		c.body = append(s.data.Append(append(c.body[:0], `{"owner":"`...), load.Owner, i), `"}`...)
+		c.body = s.appendCancel(append(c.body[:0], '{'), i)
 		return cmp.Or(c.complete(ctx), err)
 	}
 	if err != nil {
@@ -126,6 +126,12 @@ func (s *service) throughAPI(ctx context.Context, c *caller, i int) error {
 func (s *service) appendReserve(b []byte, i int) []byte {
 	b = s.data.Append(append(b, `"fingerprint":"`...), load.Fingerprint, i)
 	b = s.data.Append(append(b, `","owner":"`...), load.Owner, i)
+	return append(b, `"}`...)
+}
+
+// appendCancel does the same for the release of a reserve whose result was lost.
+func (s *service) appendCancel(b []byte, i int) []byte {
+	b = s.data.Append(append(b, `"owner":"`...), load.Owner, i)
 	return append(b, `"}`...)
 }
 

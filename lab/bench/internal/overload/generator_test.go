@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,7 +65,7 @@ func TestCallsOfAPayment(t *testing.T) {
 		status int
 		body   string
 	}
-	refused, undecided := reply{"reserve", 503, `{"refused":"overloaded"}`}, reply{"reserve", 503, "{}"}
+	refused, undecided := reply{"reserve", 503, `{"refused":"overload"}`}, reply{"reserve", 503, "{}"}
 	reserved, completed := reply{"reserve", 201, `{"token":7}`}, reply{"complete", 200, "{}"}
 	for name, c := range map[string]struct {
 		replies []reply
@@ -97,5 +98,21 @@ func TestCallsOfAPayment(t *testing.T) {
 				t.Errorf("the payment ran: %t", ran)
 			}
 		})
+	}
+}
+
+func TestBatchCancelsOnlyLostReserves(t *testing.T) {
+	var last []byte
+	reply := `{"results":[{"code":"unavailable","refused":"overload"},{"code":"unavailable"}]}`
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		last, _ = io.ReadAll(r.Body)
+		io.WriteString(w, reply)
+		reply = "{}"
+	}))
+	s := newService()
+	err := s.throughBatch(t.Context(), &caller{addr: node.Listener.Addr().String()}, batchSize-1)
+	node.Close()
+	if want := `{"operations":[{"op":"release","key":"` + s.data.Key(1); err != nil || !strings.HasPrefix(string(last), want) {
+		t.Errorf("got %s, %v, want %s", last, err, want)
 	}
 }
