@@ -48,7 +48,7 @@ func (d *Dir) KeepBallast() (Space, error) {
 		return s, err
 	}
 	size := min(s.Total/3, maxBallast) / ballastPieces
-	// The writes in progress keep their room, and as much as a piece stays free for the next ones.
+	// Leave room for the writes in progress, plus the size of one piece for later writes.
 	for b.pieces < ballastPieces && s.Free >= 2*size+uint64(b.claimed.Load()) {
 		file, err := b.files.Create(b.nextPath(), vfs.WriteCategoryUnspecified)
 		if err != nil {

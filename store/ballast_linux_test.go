@@ -99,7 +99,7 @@ func TestCompactionOnFullDisk(t *testing.T) {
 	}
 }
 
-// TestBallastLeavesClaimedRoom checks the disk between the release of a piece and the write that needs it.
+// TestBallastLeavesClaimedRoom checks that KeepBallast does not take back space that a pending write needs.
 func TestBallastLeavesClaimedRoom(t *testing.T) {
 	d := openWithBallast(t)
 	takeAllSpace(t, d)

@@ -109,7 +109,7 @@ func TestDropPastKeepsWhatIsLeft(t *testing.T) {
 	}
 }
 
-// TestDeletedRangeAfterOpen expects one file for each space. Without the table's time, the past would be split like the future.
+// TestDeletedRangeAfterOpen expects one file for each space. If the clock started at zero, fileEnd would create dozens.
 func TestDeletedRangeAfterOpen(t *testing.T) {
 	fs := vfs.NewMem()
 	d := mustOpenMem(t, fs)

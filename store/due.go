@@ -111,8 +111,9 @@ func (w *batchWriter) dropPast(now int64) {
 	}
 }
 
-// dropPast deletes those ranges without waiting for dropAfter. Otherwise, Pebble can pick a compaction that has many expired
-// rows, but only some of their deletions. On a full disk, it would repeat that one forever.
+// dropPast deletes the empty ranges of time now, without waiting for dropAfter deletions.
+// Otherwise, Pebble can pick a compaction with many expired rows but only some of their deletions.
+// Its output would not fit on a full disk, and Pebble would retry it forever.
 func (t *Table) dropPast() error {
 	if _, _, err := t.NextDue(); err != nil { // It raises dueFloor.
 		return err

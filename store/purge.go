@@ -47,7 +47,7 @@ func (t *Table) PurgeExpired(ctx context.Context, report func(string)) error {
 			return reaches(file, []byte{space}) && bytes.Compare(file.Smallest.UserKey, appendTime(nil, space, now+1)) < 0
 		}
 	}
-	// One step for both spaces would also rewrite all responses between them, which have not expired.
+	// The live responses lie between these two parts, so a single compaction would rewrite them too.
 	return t.purge(ctx, report, expiredIn(spaceResponse), expiredIn(spaceDue))
 }
 
@@ -65,7 +65,7 @@ func (t *Table) PurgeCost() (bytes uint64, err error) {
 
 type fileSelector func(pebble.SSTableInfo) bool
 
-// purge purges each part of the table. It continues after one that fails, because the next may free the space for it.
+// purge purges each part of the table. If a part fails, it still tries the others, because they may free space.
 func (t *Table) purge(ctx context.Context, report func(string), parts ...fileSelector) error {
 	err := t.maintain(ctx, func(ctx context.Context, d *db) error {
 		err := d.flush()

@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// quotaFS reports what the table's files leave of a quota as the free space.
+// quotaFS reports its free space as the quota minus the size of the table's files.
 type quotaFS struct {
 	vfs.FS
 	quota *atomic.Int64

@@ -166,7 +166,8 @@ func (c *customers) post(ctx context.Context, url, key string, o provider.Order,
 	}, nil, nil
 }
 
-// sendAndHangUp disconnects in the middle of the charge. A canceled http.Client may not have flushed the request yet.
+// sendAndHangUp disconnects in the middle of the charge.
+// It uses its own connection, because http.Client can drop a canceled request before sending it.
 func (c *customers) sendAndHangUp(r *http.Request) error {
 	conn, err := new(net.Dialer).DialContext(r.Context(), "tcp", r.URL.Host)
 	if err != nil {

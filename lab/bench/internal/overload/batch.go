@@ -41,7 +41,7 @@ func (s *service) throughBatch(ctx context.Context, c *caller, last int) error {
 			return fmt.Errorf("unexpected result: %.300s", result)
 		}
 	}
-	if bytes.HasSuffix(c.body, []byte("[")) {
+	if bytes.HasSuffix(c.body, []byte("[")) { // There is nothing to complete or cancel.
 		return nil
 	}
 	c.body = append(c.body[:len(c.body)-1], "]}"...)
