@@ -52,11 +52,12 @@ var _ raft.BatchingFSM = (*applier)(nil)
 // repeated after a restart.
 func newApplier(
 	dir *store.Dir, c *clock.Clock, w *watch.Watchers, log *slog.Logger, fatal func(error), caughtUp func() bool,
-) (*applier, error) {
+) *applier {
 	a := &applier{dir: dir, table: dir.Table(), clock: c, watchers: w, log: log, fatal: fatal, caughtUp: caughtUp}
 	a.skipUntil = a.table.Applied()
 	a.index.store(a.skipUntil)
-	return a, a.leases.load(a.table)
+	a.leases.reset()
+	return a
 }
 
 // appliedEntry is the result of an entry. Its times are those of the write that contained it.
@@ -225,9 +226,7 @@ func (a *applier) Restore(r io.ReadCloser) error {
 		}
 		return fmt.Errorf("restoring a snapshot: %w", err)
 	}
-	if err := a.leases.load(a.table); err != nil {
-		return fmt.Errorf("restoring a snapshot: %w", err)
-	}
+	a.leases.reset()
 	a.restored(a.table.Applied() != before)
 	a.log.Info("restored the table from a snapshot", "index_before", before, "index", a.table.Applied())
 	a.index.store(a.table.Applied())

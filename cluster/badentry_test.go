@@ -78,8 +78,8 @@ func TestBadEntryInBatch(t *testing.T) {
 	for name, bad := range map[string][]byte{"undecodable": bytes.Repeat([]byte{0xff}, 50), "invalid key": reserveData("\x00")} {
 		t.Run(name, func(t *testing.T) {
 			cfg, dir, logs := openBadLog(t, bad)
-			a, err := newOfflineApplier(dir, slog.New(slog.DiscardHandler))
-			noError(t, err)
+			a := newOfflineApplier(dir, slog.New(slog.DiscardHandler))
+			var err error
 			a.fatal = func(cause error) { err = cause }
 			a.ApplyBatch(logs[:4])
 			a.ApplyBatch(logs[4:])

@@ -1,23 +1,24 @@
 package cluster
 
 import (
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/store"
 )
 
 // leaseSlot is the length of the intervals in which leases are counted, in milliseconds of cluster
 // time.
 const leaseSlot = 50
 
-// leaseTolerance is the time within which the leader writes the end of a lease to the log.
+// leaseTolerance is the time within which the leader writes the end of a counted lease to the log.
 const leaseTolerance = 2 * leaseSlot * time.Millisecond
 
 // leases counts the reservations by the interval in which their lease ends. It tells an idle leader
 // when to write a time stamp. It is safe for concurrent use.
+//
+// It begins empty after a start or a snapshot, because finding the table's leases would mean reading every unknown key.
+// A missing lease still ends, with the stamp that an idle leader writes once per stampInterval.
 type leases struct {
 	mu    sync.Mutex
 	slots map[int64]int
@@ -52,24 +53,17 @@ func (l *leases) add(ms int64, n int) {
 		return
 	}
 	slot := ms / leaseSlot
-	if l.slots[slot] += n; l.slots[slot] == 0 {
+	l.slots[slot] += n
+	if l.slots[slot] <= 0 { // It is negative if the lease was never counted.
 		delete(l.slots, slot)
 	}
 }
 
-// load counts the leases in the table.
-func (l *leases) load(table *store.Table) error {
+// reset forgets all leases.
+func (l *leases) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.slots = map[int64]int{}
-	err := table.ListAll(store.ListQuery{Open: true}, func(open store.ListRow) error {
-		l.add(leaseEnd(open.Row), 1)
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("counting leases: %w", err)
-	}
-	return nil
 }
 
 // endsBetween reports whether a lease ends between from and the last interval that is over at to.

@@ -240,15 +240,12 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 
 // applyLog applies the entries that are not in the table yet.
 func (r *Recovery) applyLog() error {
-	a, err := newOfflineApplier(r.dir, r.cfg.Logger)
-	if err != nil {
-		return err
-	}
+	a := newOfflineApplier(r.dir, r.cfg.Logger)
 	return a.replay(context.Background(), r.Plan.LastIndex-r.Plan.Discarded)
 }
 
 // newOfflineApplier returns an applier for replay, which returns its errors instead of calling fatal.
-func newOfflineApplier(dir *store.Dir, log *slog.Logger) (*applier, error) {
+func newOfflineApplier(dir *store.Dir, log *slog.Logger) *applier {
 	return newApplier(dir, clock.New(clock.Config{Wall: time.Now}), watch.New(1), log, nil, func() bool { return false })
 }
 

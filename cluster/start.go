@@ -133,10 +133,7 @@ func (c Config) openPort(serverID, addr, advertise string) (*peer.Port, error) {
 
 // assemble creates the node's components.
 func (n *Node) assemble() error {
-	var err error
-	if n.applier, err = newApplier(n.dir, n.clock, n.watchers, n.log, n.fail, n.caughtUp.Load); err != nil {
-		return err
-	}
+	n.applier = newApplier(n.dir, n.clock, n.watchers, n.log, n.fail, n.caughtUp.Load)
 	n.prepareCatchUp()
 	guard, err := n.newGuard()
 	if err != nil {

@@ -56,10 +56,7 @@ func OpenEncryptedKeys(ctx context.Context, dataDir string, encryption crypt.Rin
 }
 
 func updateTable(ctx context.Context, dir *store.Dir, log *slog.Logger, recovering bool) error {
-	a, err := newOfflineApplier(dir, log)
-	if err != nil {
-		return err
-	}
+	a := newOfflineApplier(dir, log)
 	if lost, err := readLostNote(dir); err != nil {
 		return err
 	} else if lost != nil || recovering {
