@@ -31,6 +31,7 @@ func profiledServer(t *testing.T) *httptest.Server {
 
 // TestProfilesInGoTool lets go tool pprof download and read each profile.
 func TestProfilesInGoTool(t *testing.T) {
+	testenv.Processes(t)
 	s := profiledServer(t)
 	for path, want := range map[string]string{
 		"profile?seconds=1": "Type: cpu", "heap": "Type: inuse_space", "allocs": "Type: alloc_space", "goroutine": "httpapi.(*call).profile",

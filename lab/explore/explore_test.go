@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // scenarios are the policies for an unknown outcome, with the defaults of a route. Only the
@@ -66,6 +67,9 @@ const maxStates = 10_000_000
 
 // TestSearch verifies that no history with a limited number of faults breaks an invariant.
 func TestSearch(t *testing.T) {
+	if testing.Short() {
+		testenv.NotInThisRun(t, "the check search runs it")
+	}
 	for _, s := range scenarios {
 		s.Faults = Faults{Total: faults(t), Calls: 2, Breaks: 2, Refusals: 2, Others: 1}
 		if s.Gap != "" { // The gap counts as a fault. With more than three others, there are too many states.
