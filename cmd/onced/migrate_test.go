@@ -53,7 +53,7 @@ func TestMigrate(t *testing.T) {
 		t.Fatal(err)
 	}
 	serve := []string{"serve", "--data-dir", dir, "--node-id", "n2", "--tokens-file", link, "--http-addr", freeAddr(t), "--cluster-addr", freeAddr(t)}
-	page := strings.NewReplacer("/var/lib/onced", dir, "/etc/onced/tokens", link).Replace(readFile(t, "../../docs/upgrade.md"))
+	page := strings.NewReplacer("/var/lib/onced", dir, "/etc/onced/tokens", link).Replace(readFile(t, "../../docs/upgrade-old.md"))
 	examples := regexp.MustCompile(`(?m)^ *onced (migrate .*)`).FindAllStringSubmatch(page, -1)
 	if len(examples) != 2 {
 		t.Fatalf("the page has the commands %q, want a dry run and a migration", examples)
