@@ -9,7 +9,7 @@ import (
 // TestInstall runs the commands of docs/install.md that use the files of a release, and takes a cluster from its
 // installation to its removal.
 //
-// The cluster is upgraded from release 1.0.0 to 1.1.0, which are both built from the working tree. To start with a
+// The cluster is upgraded from release 1.1.0 to 1.2.0, which are both built from the working tree. To start with a
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
 	requireOptIn(t)
@@ -18,7 +18,7 @@ func TestInstall(t *testing.T) {
 	m := s.boot("single")
 	m.run("%s", s.documented("Check the files"))
 	s.installRPM(m)
-	m.expect("onced v1.1.0\n...", "%s", s.documented("Binary"))
+	m.expect("onced v1.2.0\n...", "%s", s.documented("Binary"))
 
 	c := s.installCluster()
 	load := startLoad(t, c.gateways)
@@ -33,7 +33,11 @@ func TestInstall(t *testing.T) {
 	c.checkCharges(load)
 
 	// The tests in e2e/packaging and TestPayouts in e2e/frameworks run these commands.
-	elsewhere := []string{"Build from a clone", "Install with Go", "Node.js from Git", "Python from Git", "Java", "Java from a clone", "Verify the signature"}
+	elsewhere := []string{
+		"Build from a clone", "Install with Go", "Node.js from Git", "Python from Git", "Java", "Java from a clone",
+		"Verify the signature", "Node.js on a build server", "Python on a build server", "Java on a build server",
+		"Go on a build server",
+	}
 	for heading := range s.commands {
 		if !s.used[heading] && !slices.Contains(elsewhere, heading) {
 			t.Errorf("the commands under %q in docs/install.md were not run", heading)
@@ -56,11 +60,11 @@ func (s *site) installRPM(m machine) {
 	s.t.Log("rpm installed, upgraded, and removed the package")
 }
 
-// upgradePackage installs release 1.1.0, and checks that the service is not affected.
+// upgradePackage installs release 1.2.0, and checks that the service is not affected.
 func (m machine) upgradePackage(service, install string) {
 	before := m.pid(service)
 	m.expect("...still runs the previous version...", "%s", install)
-	m.expect("enabled\nonced v1.1.0\n...", "systemctl is-enabled %s; onced version", service)
+	m.expect("enabled\nonced v1.2.0\n...", "systemctl is-enabled %s; onced version", service)
 	if m.pid(service) != before {
 		m.t.Fatalf("%s: the package restarted %s", m.name, service)
 	}

@@ -56,6 +56,11 @@ func TestGoGetFromGit(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("downloaded modules (-want +got):\n%s", diff)
 	}
+
+	s.run(t, setup+documented(t, "Go on a build server"))
+	server := s.moveToServer(t, "go.mod", "go.sum", "main.go", "vendor")
+	server.with("GOPROXY=off", "GOMODCACHE="+t.TempDir()).run(t, "go build -o shop .")
+	server.chargeTwice(t, binary(t), "./shop")
 }
 
 func TestGoInstallFromGit(t *testing.T) {
