@@ -80,3 +80,21 @@ func TestReleasedVersionKeepsItsCommit(t *testing.T) {
 		}
 	}
 }
+
+func TestReleaseSelectsGo(t *testing.T) {
+	const prepare = `mkdir docs
+		touch docs/upgrade.md
+		go() { echo "built with $GOTOOLCHAIN"; exit 0; }
+		export -f go
+	`
+	for script, want := range map[string]string{
+		"GOTOOLCHAIN=local scripts/release 2.0.0":                "go1.",
+		"unset GOTOOLCHAIN; scripts/release 2.0.0":               "go1.",
+		"GOTOOLCHAIN=go1.99.0 scripts/release 2.0.0":             "go1.99.0",
+		"GOTOOLCHAIN=local scripts/release --clients-only 2.0.0": "local",
+	} {
+		if output, ok := inRepository(t, prepare+script); !ok || !strings.Contains(output, "built with "+want) {
+			t.Errorf("%s: want %q; the output is:\n%s", script, want, output)
+		}
+	}
+}

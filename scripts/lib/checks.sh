@@ -50,6 +50,7 @@ check_staticcheck() {
 # The output must stay text, because govulncheck exits with 0 after a finding in its other formats.
 check_vulnerabilities() {
 	local os
+	source scripts/lib/toolchain.sh
 	GOBIN=$scratch go install "$govulncheck" || return
 	for os in linux darwin; do
 		GOOS=$os "$scratch/govulncheck" ${ONCED_VULNDB:+-db "$ONCED_VULNDB"} -show version ./cmd/onced . ./client/... || return

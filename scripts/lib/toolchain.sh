@@ -1,0 +1,5 @@
+# shellcheck shell=bash
+# Selects the version of Go that builds a release, unless GOTOOLCHAIN names one. Go downloads it like a module.
+# A binary contains the standard library, so raise this version when the check vulnerabilities fails.
+
+[[ ${GOTOOLCHAIN:-} == go* ]] || export GOTOOLCHAIN=go1.27.3
