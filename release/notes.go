@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"log"
+	"regexp"
 	"runtime"
 	"strings"
 )
+
+var relativeLink = regexp.MustCompile(`\]\(([^):]+)\)`)
 
 func (r *release) writeNotes() error {
 	changelog, err := r.read("CHANGELOG.md")
@@ -17,6 +20,8 @@ func (r *release) writeNotes() error {
 	if err != nil {
 		return err
 	}
+	// The notes are read outside the repository, where a relative link leads nowhere.
+	changes = relativeLink.ReplaceAllString(changes, "]("+homepage+"/blob/"+r.commit+"/$1)")
 	return r.write("RELEASE_NOTES.md", fmt.Appendf(nil, "# onced %s\n\n%s\n\nBuilt from commit %s with %s and %s.\n",
 		r.version, changes, r.commit, runtime.Version(), cmp.Or(r.java, "without the Java client")))
 }

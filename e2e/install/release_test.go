@@ -26,6 +26,7 @@ func TestRelease(t *testing.T) {
 	})
 	for _, c := range []struct{ name, script, want string }{
 		{"checksums", "diff <(sha256sum --check SHA256SUMS | cut -d: -f1 | sort) <(ls | grep -v SHA256SUMS)", ""},
+		{"links in the notes", "cat RELEASE_NOTES.md", "...](https://github.com/onced/onced/blob/" + commit + ".../docs/upgrade.md#..."},
 		{"notes", "cat RELEASE_NOTES.md", "# onced " + version + "\n...\n- ..." + commit + "..."},
 		{"binary", "tar -xf *.tar.gz; ./onced version; ! ldd onced 2>&1", "onced v" + version + "\ncommit " + commit + "...not a dynamic executable"},
 		{"licenses", "tar -xOf *.tar.gz LICENSE", "Apache License...hashicorp/raft@...Mozilla Public License..."},
