@@ -34,7 +34,7 @@ type commands struct {
 	Doctor  doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
 	Keys    keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Routes  routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
-	Gap     gapCommand         `cmd:"" group:"Operate a cluster" help:"End a gap, the period in which routes look up each new key before they run it."`
+	Gap     gapCommand         `cmd:"" group:"Operate a cluster" help:"Start or end a gap, the period in which routes look up each new key before they run it."`
 	Members membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Move    moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
 	Upgrade upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`

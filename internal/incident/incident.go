@@ -35,7 +35,7 @@ var Remedies = map[onced.StopReason]string{
 	onced.StoppedUnclaimed: "start a process that registers its name, with the same scope and a token of the same tenant",
 	onced.StoppedByCrashes: "fix what ends the process, and resume it",
 	onced.StoppedByAge:     "fix the error in the log of its service, and resume it",
-	onced.StoppedByGap:     "check that its remaining steps should still run, and resume it",
+	onced.StoppedByGap:     "check that its remaining steps should still run, and resume it; if it was canceled or undone, settle it as completed instead",
 	onced.StoppedByErasure: "finish or undo it by hand, and settle it as completed",
 }
 
