@@ -15,7 +15,7 @@ const stops = {
   no_process: ['no process with its name has taken it for a minute', 'start a process that registers its name, with the same scope and a token of the same tenant'],
   crashes: ['its process has ended five times while running it', 'fix what ends the process, and resume it'],
   age: ['it has not ended within a day', 'fix the error in the log of its service, and resume it'],
-  gap: ['it began before a restore, an import, or a loss of records', 'check that its remaining steps should still run, and resume it'],
+  gap: ['it began before a restore, an import, or a loss of records', 'check that its remaining steps should still run, and resume it; if it was canceled or undone, settle it as completed instead'],
   erased: ['its input was erased', 'finish or undo it by hand, and settle it as completed'],
 };
 
