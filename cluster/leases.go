@@ -11,7 +11,7 @@ import (
 // time.
 const leaseSlot = 50
 
-// leaseTolerance is the time within which the leader writes the end of a counted lease to the log.
+// leaseTolerance is the time within which the leader usually writes the end of a lease to the log.
 const leaseTolerance = 2 * leaseSlot * time.Millisecond
 
 // leases counts the reservations by the interval in which their lease ends. It tells an idle leader

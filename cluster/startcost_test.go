@@ -11,7 +11,7 @@ import (
 )
 
 // Reading a record allocates memory, so the allocations show whether a start reads each one.
-func TestStartReadsNoOpenKeys(t *testing.T) {
+func TestNewApplierReadsNoOpenKeys(t *testing.T) {
 	const keys = 5000
 	dir, err := store.Open(t.TempDir(), store.Options{Fatal: func(error) {}, Work: store.WorkRecover})
 	noError(t, err)

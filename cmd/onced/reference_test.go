@@ -39,7 +39,7 @@ type manual struct {
 var guides = map[string]string{
 	"serve": "cluster.md", "gateway": "gateway.md", "verify": "rollout.md", "token": "security.md#api-tokens",
 	"status": "cluster.md", "doctor": "cluster.md", "routes": "changes.md",
-	"gap": "changes.md#gaps", "members": "cluster.md#add-a-node", "move": "cluster.md#move-nodes", "upgrade": "upgrade.md", "migrate": "upgrade.md#from-010",
+	"gap": "changes.md#gaps", "members": "cluster.md#add-a-node", "move": "cluster.md#move-nodes", "upgrade": "upgrade.md", "migrate": "upgrade-old.md#from-010",
 	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "backup.md#restore-a-backup",
 	"recover": "backup.md#recover-from-a-lost-majority", "dev": "gateway.md#try-it",
 	"keys get": "troubleshooting.md#was-this-customer-charged", "keys list": "guards.md#labels",

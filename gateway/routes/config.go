@@ -37,10 +37,10 @@ type Config struct {
 	// The `aud` that a JWT must have, or its `client_id` if it has no `aud`. Set it if the issuer also serves other
 	// services. Default: any.
 	JWTAudience string `yaml:"jwt_audience"`
-	// The endpoint of your service that [says who the caller is](authorize.md#authorize-replays), such as `GET /whoami`. It applies to all
+	// The endpoint of your service that [says who the customer is](authorize.md#authorize-replays), such as `GET /whoami`. It applies to all
 	// protected routes. Default: none.
 	Authorize string `yaml:"authorize"`
-	// How long the gateway remembers that `authorize` has accepted a caller, up to 5 minutes. With `0s`, it calls the
+	// How long the gateway remembers that `authorize` has accepted a customer, up to 5 minutes. With `0s`, it calls the
 	// endpoint for every request. Default: `5s`.
 	AuthorizeCache Duration `yaml:"authorize_cache"`
 	// How long the gateway waits for the `authorize` endpoint, up to 1 minute. Default: `5s`.
@@ -89,7 +89,7 @@ type Route struct {
 	KeyFrom []KeySource `yaml:"key_from"`
 	// A regular expression that the whole key must match. Default: any key.
 	KeyPattern string `yaml:"key_pattern"`
-	// Another [endpoint](authorize.md#routes-that-differ) that says who the caller is, or `off` to call none for this route. Default: the
+	// Another [endpoint](authorize.md#routes-that-differ) that says who the customer is, or `off` to call none for this route. Default: the
 	// gateway's.
 	Authorize string `yaml:"authorize"`
 	// Within what a key is unique: the `account`, or also the `route`. With `route`, the same key with another method or
