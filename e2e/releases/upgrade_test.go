@@ -36,6 +36,7 @@ const (
 // work only after the last node.
 //
 // For releases since 1.0.0, no request may fail even once, and the load also has orders with pays and unfinished named operations.
+// New gateways and clients then join the old ones, so that the duplicates of an order reach both.
 func TestRollingUpgrade(t *testing.T) {
 	requireLong(t)
 	testenv.NodeModules(t, "express")
@@ -102,6 +103,12 @@ func upgrade(t *testing.T, r release) {
 		m.step(n.Name + " is upgraded")
 	}
 	_, addr = m.startGateway(next)
+	if r.since(level10) {
+		m.add("gateway", addr)
+		m.addService("Go", root, goBuild(t, root, "./e2e/frameworks/services/go"))
+		m.addScriptServices(root)
+		m.step("old and new gateways and clients take turns")
+	}
 	gateway.moveTo(addr)
 	must(t, oldGateway.Stop(nodes.StopTimeout))
 	m.phase.Store("after")
@@ -149,16 +156,17 @@ type extraLoad interface {
 
 // shop is a protected service.
 type shop struct {
-	name string
-	mu   sync.RWMutex // Each request in flight holds a read lock.
-	addr string
+	name  string
+	mu    sync.RWMutex // Each request in flight holds a read lock.
+	addrs []string     // of its instances, which take turns
+	turn  atomic.Uint64
 }
 
-// moveTo drains the shop's address, as a load balancer does, and sends further requests to a new one.
+// moveTo drains the shop's instances, as a load balancer does, and sends further requests to a new one.
 func (s *shop) moveTo(addr string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.addr = addr
+	s.addrs = []string{addr}
 }
 
 const failedRequests = "requests that failed"
@@ -208,8 +216,17 @@ func (m *market) logCounts() {
 	}
 }
 
+// add adds an instance to the shop of this name. It can create that shop only before the market opens.
 func (m *market) add(name, addr string) *shop {
-	s := &shop{name: name, addr: addr}
+	for _, s := range m.shops {
+		if s.name == name {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.addrs = append(s.addrs, addr)
+			return s
+		}
+	}
+	s := &shop{name: name, addrs: []string{addr}}
 	m.shops = append(m.shops, s)
 	return s
 }
@@ -330,7 +347,11 @@ func (m *market) send(s *shop, r request) (response, error) {
 	m.count("requests")
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return r.send(s.addr)
+	instance := s.turn.Add(1) % uint64(len(s.addrs))
+	if instance > 0 {
+		m.count("requests to a new instance beside an old one: " + s.name)
+	}
+	return r.send(s.addrs[instance])
 }
 
 // persist repeats a request until it has a final response. Only releases before 1.0.0 may need that after a failure.
