@@ -104,6 +104,8 @@ func upgrade(t *testing.T, r release) {
 	}
 	_, addr = m.startGateway(next)
 	if r.since(level10) {
+		root, err := filepath.Abs("../..")
+		must(t, err)
 		m.add("gateway", addr)
 		m.addService("Go", root, goBuild(t, root, "./e2e/frameworks/services/go"))
 		m.addScriptServices(root)
