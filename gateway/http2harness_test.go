@@ -15,6 +15,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -228,7 +229,7 @@ func (gw *testGateway) sendHTTP2(secure *tls.Config, lines []string, body string
 	io.WriteString(c, http2.ClientPreface)
 	s := &http2Stream{Framer: newFramer(c), id: 1}
 	s.WriteSettings()
-	s.writeHeaders(body == "", lines...)
+	s.writeHeaders(body == "" && !slices.Contains(lines, "expect: 100-continue"), lines...)
 	if body != "" {
 		s.WriteData(1, true, []byte(body))
 	}

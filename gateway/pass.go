@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -147,6 +148,7 @@ type passBody struct {
 	rc     *http.ResponseController
 	limit  time.Duration
 	stream *streamSigns
+	closed atomic.Bool
 
 	mu        sync.Mutex
 	unlimited bool
@@ -155,6 +157,9 @@ type passBody struct {
 
 // Read implements io.Reader.
 func (b *passBody) Read(p []byte) (int, error) {
+	if b.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
 	b.setDeadline(time.Now().Add(b.limit))
 	n, err := b.ReadCloser.Read(p)
 	if err != nil {
@@ -164,6 +169,13 @@ func (b *passBody) Read(p []byte) (int, error) {
 		b.setDeadline(time.Time{}) // the time that the upstream takes does not count
 	}
 	return n, err
+}
+
+// Close ends further reads, and leaves the body for the server to close. Since Go 1.27, the proxy calls it before the response
+// is complete, and closing the body itself would wait for a client that has paused its upload.
+func (b *passBody) Close() error {
+	b.closed.Store(true)
+	return nil
 }
 
 // setDeadline sets the deadline for the next byte, if there is still a limit.

@@ -450,6 +450,7 @@ func testInMemory(t *testing.T, upstream http.HandlerFunc, use func(t *testing.T
 	for _, name := range []string{"HTTP/1.1", "HTTP/2"} {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T) {
+				defer time.Sleep(time.Second) // net/http lingers on a connection whose request it has not read.
 				behind, before := memnet.Listen(), memnet.Listen()
 				service := &http.Server{Handler: upstream}
 				go service.Serve(behind)
