@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // postTo returns a request of the tenant acme with the key k.
@@ -97,7 +98,7 @@ func TestRedirectOfAnotherMountIsNotReplayed(t *testing.T) {
 	wantStatuses(t, h, http.StatusConflict, "/refunds/json")
 }
 
-// unreadable is a Keeper whose replays have no owner, like those of the HTTP API, and whose records cannot be read.
+// unreadable is a Keeper whose replays have no owner, like those of nodes before 1.2.0, and whose records cannot be read.
 type unreadable struct{ onced.Keeper }
 
 func (k unreadable) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
@@ -108,6 +109,22 @@ func (k unreadable) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.
 
 func (unreadable) Get(context.Context, onced.GetRequest) (onced.Record, error) {
 	return onced.Record{}, onced.Problemf(onced.CodeUnavailable, "there is no leader")
+}
+
+func TestReplayNeedsNoRead(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		c := newCombining(t, newNetwork(always(deliver)))
+		defer c.finish()
+		c.before = func(r *http.Request) *http.Response {
+			if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/v1/keys/") { // A read needs a majority.
+				return page(503, "application/problem+json", `{"code":"unavailable"}`)
+			}
+			return nil
+		}
+		h := mounted(protect(c.Client, respondingWith(http.StatusCreated, "")))
+		wantStatuses(t, h, http.StatusCreated, "/charges/json", "/charges/json")
+		wantStatuses(t, h, http.StatusConflict, "/refunds/json")
+	})
 }
 
 func TestReplayIsNotSentUnchecked(t *testing.T) {

@@ -27,7 +27,7 @@ func (o *operation) noteDifference(rec onced.Record) {
 	if !o.policy.HasOnlyFields() {
 		return
 	}
-	if rec.Owner == "" { // The replays of the HTTP API do not contain it.
+	if rec.Owner == "" { // Nodes before 1.2.0 do not send it with a replay.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), o.g.RequestTimeout)
 		defer cancel()
 		var err error

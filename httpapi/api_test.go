@@ -144,7 +144,7 @@ var (
 
 const (
 	reservedBody = `{"outcome":"reserved","replayed":false,"repeated":false,"key":"k","token":6,"owner":"o","attempt":1,"lease":"30s","lease_expires_at":"2023-11-14T22:13:50.000Z"}`
-	replayedBody = `{"outcome":"replayed","replayed":true,"response":{"status":201,"headers":[],"body":"hi"},"completed_at":"2023-11-14T22:13:20.000Z","expires_at":"2023-11-14T22:13:20.001Z"}`
+	replayedBody = `{"outcome":"replayed","replayed":true,"response":{"status":201,"headers":[],"body":"hi"},"completed_at":"2023-11-14T22:13:20.000Z","expires_at":"2023-11-14T22:13:20.001Z","owner":"o"}`
 	recordBody   = `{"key":"k","scope":"","tenant":"default","state":"completed","fingerprint":"f","attempt":1,"token":6,"owner":"o","created_at":"2023-11-14T22:13:20.000Z","completed_at":"2023-11-14T22:13:20.000Z","expires_at":"2023-11-14T22:13:20.001Z"`
 	replaysBody  = `{"replays":{"count":3,"last_at":"2023-11-14T22:13:20.001Z","since":"2023-11-14T22:13:20.000Z","complete":true}`
 	decisionBody = `{"at":"2023-11-14T22:13:20.000Z","who":"alice","action":"completed","reason":"found","tenant":"acme","scope":"POST /a b","key":"a/b c","route":"POST /a","request":"POST /a?","attempt":2}`

@@ -1640,6 +1640,7 @@ components:
         response: {$ref: '#/components/schemas/Response', description: The stored response.}
         completed_at: {$ref: '#/components/schemas/Time', description: When the record was completed.}
         expires_at: {$ref: '#/components/schemas/Time', description: When the retention ends. Missing only for a step whose operation is not completed.}
+        owner: {type: string, description: 'The owner of the latest reservation, if there was one.'}
     Released:
       type: object
       required: [key]

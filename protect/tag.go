@@ -50,7 +50,7 @@ func reserveTagged(ctx context.Context, k onced.Keeper, r onced.ReserveRequest) 
 		found = onced.AsProblem(err).Record
 	case result.Replayed && result.Record.Owner != "":
 		found = &result.Record
-	case result.Replayed: // The replays of the HTTP API do not contain the owner.
+	case result.Replayed: // Nodes before 1.2.0 do not send the owner with a replay.
 		rec, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
 		if err != nil && onced.CodeOf(err) != onced.CodeKeyNotFound { // Otherwise, the record has just expired.
 			return onced.ReserveResult{}, err

@@ -2680,7 +2680,9 @@ class Operation {
       this.attempt = granted.attempt
       this.wouldRefuse = granted.would_refuse ?? ''
       this.#extended(sent, granted)
-    } else if (id.needsTag) { // A replay does not contain the owner.
+    } else if (granted.owner) {
+      this.#compareTags(granted)
+    } else if (id.needsTag) { // Nodes before 1.2.0 do not send the owner with a replay.
       this.#compareTags(await client.get(key, this.options).catch(error => {
         if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
       }))
@@ -7892,4 +7894,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.6f574afa6e997872')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.a763470079b95f1a')] ??= module.exports

@@ -352,7 +352,7 @@ export interface StoredResponse {
 export type ReserveResult =
   | { replayed: false; outcome: 'reserved'; token: number; owner: string; attempt: number; lease: string;
       lease_expires_at: string; repeated: boolean; key: string; checkpoint?: unknown; would_refuse?: string }
-  | { replayed: true; outcome: 'replayed'; response: StoredResponse; completed_at: string; expires_at: string }
+  | { replayed: true; outcome: 'replayed'; response: StoredResponse; completed_at: string; expires_at: string; owner?: string }
 
 /** A record, without the fields that are only for operators. */
 export interface KeyRecord {

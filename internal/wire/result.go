@@ -186,6 +186,14 @@ type replay struct {
 	ExpiresAt   onced.Instant `json:"expires_at,omitzero"` // not for a step of an unfinished operation
 }
 
+// replayResult encodes a replay. It has the owner, so that a caller can compare tags without a read, which needs a majority.
+type replayResult struct {
+	Outcome  string `json:"outcome"`
+	Replayed bool   `json:"replayed"`
+	Replay   replay `json:",embed"`
+	Owner    string `json:"owner,omitzero"`
+}
+
 // EncodeReserveResult returns the response to a reserve call.
 func EncodeReserveResult(r onced.ReserveResult) []byte {
 	record := r.Record
@@ -193,9 +201,10 @@ func EncodeReserveResult(r onced.ReserveResult) []byte {
 		return encode(reserveResult{Outcome: "lookup", Question: new(newQuestion(*r.Question))})
 	}
 	if r.Replayed {
-		return encode(reserveResult{Outcome: "replayed", Replayed: true, Replay: &replay{
-			newResponse(record.Response), record.CompletedAt, record.ExpiresAt,
-		}})
+		return encode(replayResult{
+			Outcome: "replayed", Replayed: true, Owner: record.Owner,
+			Replay: replay{newResponse(record.Response), record.CompletedAt, record.ExpiresAt},
+		})
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{
 		r.Repeated, string(record.Key), token(record.Token), record.Owner, record.Attempt, duration(record.Lease),
@@ -220,8 +229,12 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt, Steps: r.Steps, WouldRefuse: r.WouldRefuse}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
 		response, err := b.Replay.Response.response()
-		return onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, Response: response,
-			CompletedAt: b.Replay.CompletedAt, ExpiresAt: b.Replay.ExpiresAt}}, err
+		record := onced.Record{ID: id, State: onced.StateCompleted, Response: response,
+			CompletedAt: b.Replay.CompletedAt, ExpiresAt: b.Replay.ExpiresAt}
+		if b.Reservation != nil { // Only one embedded struct can have the member "owner".
+			record.Owner = b.Reservation.Owner
+		}
+		return onced.ReserveResult{Replayed: true, Record: record}, err
 	}
 	return onced.ReserveResult{}, errors.New("the response is neither a reservation nor a replay")
 }

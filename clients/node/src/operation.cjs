@@ -294,7 +294,9 @@ class Operation {
       this.attempt = granted.attempt
       this.wouldRefuse = granted.would_refuse ?? ''
       this.#extended(sent, granted)
-    } else if (id.needsTag) { // A replay does not contain the owner.
+    } else if (granted.owner) {
+      this.#compareTags(granted)
+    } else if (id.needsTag) { // Nodes before 1.2.0 do not send the owner with a replay.
       this.#compareTags(await client.get(key, this.options).catch(error => {
         if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
       }))

@@ -63,6 +63,14 @@ describe('a key that is turned away', { timeout: 60_000 }, () => {
     assert.deepEqual(state.tries, [0, 1, 2])
   })
 
+  it('is replayed without a read, which would need a majority', async t => {
+    const { client, key } = await setUp(t, 1, '', 0)
+    client.get = () => assert.fail('the record was read')
+    const run = (item, result) => client.once(key, () => result, { request: { items: new Set([item]) } })
+    assert.deepEqual([await run('a', 1), await run('a', 2)], [1, 1])
+    await assert.rejects(run('b', 3), { code: 'idempotency_conflict' })
+  })
+
   it('gets eight tries at a load balancer', async t => {
     const { client, key } = await setUp(t, 1, 'no_leader', 8 + 7)
     await assert.rejects(client.reserve(key), { code: 'unavailable' })

@@ -41,7 +41,8 @@ final class Cluster {
             }
             // A question needs the comparison too, because a lookup with other values could miss the payment.
             if (reply.status() != 201 && !tag.isEmpty()) {
-                String first = call(key, "", owner, timeout).path("owner").asText();
+                JsonNode record = reply.json().has("owner") ? reply.json() : call(key, "", owner, timeout);
+                String first = record.path("owner").asText();
                 if (first.contains(Tags.MARK) && !first.endsWith(tag)) {
                     throw new OncedException("idempotency_conflict", Retry.FIX,
                             "a hidden field differs from the first request", null);

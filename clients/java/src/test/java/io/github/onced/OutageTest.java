@@ -63,6 +63,20 @@ class OutageTest {
         }
     }
 
+    @Test
+    void aReplayWithHiddenValuesNeedsNoRead() throws IOException {
+        try (var nodes = new VectorNodes(1, (address, call, body, exchange) -> {
+            var reply = Json.object().put("status", call.equals("reserve") ? 200 : 503);
+            reply.putObject("body").put("outcome", "replayed").put("replayed", true).put("owner", "first")
+                    .putObject("response").put("status", 200).put("body", "7");
+            exchange.getResponseHeaders().set("Onced-Cluster", CLUSTER);
+            VectorNodes.send(exchange, reply);
+        }); var onced = connect(nodes)) {
+            var request = new HiddenValuesTest.Payout(100, "DE01");
+            assertEquals(7, onced.once("paid", Integer.class).request(request).run(attempt -> 8));
+        }
+    }
+
     private static int run(Onced onced) {
         return onced.once("new", Integer.class).run(attempt -> 7);
     }
