@@ -51,7 +51,6 @@ check_staticcheck() {
 check_vulnerabilities() {
 	local os
 	source scripts/lib/toolchain.sh
-	PATH=$(go env GOROOT)/bin:$PATH # One of the commands that govulncheck runs ignores GOTOOLCHAIN.
 	GOBIN=$scratch go install "$govulncheck" || return
 	for os in linux darwin; do
 		GOOS=$os "$scratch/govulncheck" ${ONCED_VULNDB:+-db "$ONCED_VULNDB"} -show version ./cmd/onced . ./client/... || return

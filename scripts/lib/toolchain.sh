@@ -3,3 +3,6 @@
 # A binary contains the standard library, so raise this version when the check vulnerabilities fails.
 
 [[ ${GOTOOLCHAIN:-} == go* ]] || export GOTOOLCHAIN=go1.27.3
+
+# Analyzers such as govulncheck run a command of Go that ignores GOTOOLCHAIN.
+PATH=$(go env GOROOT)/bin:$PATH
