@@ -24,7 +24,7 @@ func TestEndOfLeaseOnIdleCluster(t *testing.T) {
 			c.start(i)
 		}
 		c.waitReady()
-		c.clusterTime("stamp") // A read calculates its wait from the last stamp.
+		c.clusterTime("stamp")            // A read calculates its wait from the last stamp.
 		check(old, 2200*time.Millisecond) // a second until the next stamp, and another until the read looks again
 		check(c.reserve(onced.ReserveRequest{ID: id("new"), Lease: 1300 * time.Millisecond}), 200*time.Millisecond)
 	})
