@@ -17,6 +17,7 @@ func TestMarkers(t *testing.T) {
 		`[{value: a, lease: 1s}, {prefx: b}]`:                             `onced.yaml:2: unknown setting "prefx"`,
 		`[]`:                                                              "the list is empty; add a marker, or remove the setting",
 		`running`:                                                         `expected a block of settings, got "running"`,
+
 		"[" + strings.Repeat("{value: a, lease: 1s},", maxMarkers+1) + "]": "use at most 16",
 	} {
 		s := defaults(t)
