@@ -219,12 +219,14 @@ test('koa-mount: an attempt that has lost its key does not use the record of ano
   }
 })
 
-test('koa-mount: a replay is sent only if its record has been checked, or has expired', withPackages, async t => {
+test('koa-mount: a replay without an owner is sent only if its record has been checked, or has expired', withPackages, async t => {
   let code
   const proxy = await listen((req, res) => {
     if (req.method === 'GET') return res.writeHead(404).end(JSON.stringify({ code, detail: '' }))
-    req.pipe(http.request(node.url + req.url, { method: req.method, headers: req.headers }, response => {
-      response.pipe(res.writeHead(response.statusCode, response.headers))
+    req.pipe(http.request(node.url + req.url, { method: req.method, headers: req.headers }, async response => {
+      const body = Buffer.concat(await response.toArray()).toString()
+      // Nodes before 1.2.0 do not send the owner with a replay.
+      res.writeHead(response.statusCode, response.headers).end(body.replace(/("replayed":true.*)"owner"/, '$1"other"'))
     }).on('error', () => res.destroy()))
   })
   node.proxies.push(proxy)
