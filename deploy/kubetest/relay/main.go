@@ -23,7 +23,7 @@ func main() {
 		Transport: &http.Transport{
 			DisableKeepAlives:     true, // On a reused connection, net/http would retry requests by itself.
 			DialContext:           (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
-			ResponseHeaderTimeout: 40 * time.Second,
+			ResponseHeaderTimeout: 55 * time.Second, // more than the gateway's wait plus its request_timeout
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, "no response: "+err.Error(), http.StatusBadGateway)
