@@ -138,6 +138,9 @@ func DecodeRow(b []byte) (*Row, error) {
 		if v >= erasedVersion {
 			r.Extra.ErasedAt, r.Extra.StepSeed = d.varint(), d.text()
 		}
+		if v == erasedVersion && !r.IsErased() {
+			return nil, fmt.Errorf("decoding an erased row without the time of its erasure: %w", ErrCorrupt)
+		}
 		if v == namedVersion {
 			r.Extra.Named = d.named()
 		}

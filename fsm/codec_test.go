@@ -272,6 +272,10 @@ func TestPurity(t *testing.T) {
 
 func FuzzDecodeRow(f *testing.F) {
 	f.Add(fullRow.Append(nil))
+	erased := fsm.Row{Phase: fsm.PhaseCompleted, Extra: &fsm.Extra{ErasedAt: 1, StepSeed: "s"}}
+	undated := erased.Append(nil)
+	undated[len(undated)-3] = 0 // ErasedAt
+	f.Add(undated)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		row, err := fsm.DecodeRow(b)
 		if err != nil {
