@@ -124,11 +124,17 @@ func (p *Process) PID() int {
 }
 
 // Signal sends s. It returns an error if the process has ended.
+// On Linux, it waits for SIGSTOP to take effect, because a busy machine lets the process work on for a while.
 func (p *Process) Signal(s syscall.Signal) error {
-	if child := p.current().cmd.Process; child != nil {
-		return child.Signal(s)
+	child := p.current().cmd.Process
+	if child == nil {
+		return errNotStarted
 	}
-	return errNotStarted
+	err := child.Signal(s)
+	if err == nil && s == syscall.SIGSTOP {
+		awaitStop(child.Pid)
+	}
+	return err
 }
 
 // Kill ends the process with SIGKILL, like a crash, and waits for it.
