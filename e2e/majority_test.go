@@ -59,7 +59,7 @@ func TestNoMajority(t *testing.T) {
 				"get": func(ctx context.Context) error { _, err := k.Get(ctx, onced.GetRequest{ID: id(done)}); return err },
 				"charge": func(context.Context) error {
 					if r := charge(remaining.Gateway, fmt.Sprintf("/refused-%d", i)); r.code() != "unavailable" || r.header.Get("Retry-After") == "" {
-						return fmt.Errorf("%s", r)
+						t.Errorf("the gateway responded with %s, want unavailable with Retry-After", r)
 					}
 					return onced.Problemf(onced.CodeUnavailable, "refused")
 				},
