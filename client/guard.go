@@ -28,6 +28,18 @@ func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
 	return m.Mode != Observe && !isSafe(r.Method) && m.isGuarded(r, next)
 }
 
+// checkGetRoute warns once if the handler of a GET pattern has a guard, although GET is not in Methods. A middleware
+// around a whole router sees no pattern yet, and passes GET requests on purpose.
+func (m *middleware) checkGetRoute(r *http.Request, next http.Handler) {
+	if !strings.HasPrefix(r.Pattern, "GET ") || slices.Contains(m.Methods, http.MethodGet) || !m.isGuarded(r, next) {
+		return
+	}
+	m.warnOfGet.Do(func() {
+		orDefaultLog(m.Logger).Warn("client: a GET route has Pays or a guard, but each request runs again; add GET to Options.Methods",
+			"pattern", r.Pattern)
+	})
+}
+
 func isSafe(method string) bool {
 	return slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}, strings.ToUpper(method))
 }

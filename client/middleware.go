@@ -78,6 +78,7 @@ type middleware struct {
 	tally        *tally
 	patterns     []*guardPattern
 	choseMethods bool // Methods is not the default, so other methods pass on purpose
+	warnOfGet    sync.Once
 
 	answerer     *protect.Answerer // nil unless lookups are used
 	lookupScopes []string          // the scopes of the records that it is responsible for
@@ -89,6 +90,7 @@ func (m *middleware) passOtherMethod(w http.ResponseWriter, r *http.Request, nex
 		(&operation{w: w, r: r}).reject(m.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", r.Method)))
 		return
 	}
+	m.checkGetRoute(r, next)
 	m.passAndCount(w, r, next)
 }
 

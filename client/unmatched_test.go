@@ -65,3 +65,35 @@ func TestOtherMethodIsNotCounted(t *testing.T) {
 		}
 	})
 }
+
+func TestGuardOnGetRouteIsLogged(t *testing.T) {
+	withNodes(t, func(t *testing.T, cluster *client.Client, _ *network) {
+		const pattern = "GET /orders/{order}/return"
+		created := respondingWith(201, "")
+		inside := func(once wrapper) http.Handler { return muxOf(once(created), pattern) }
+		around := func(once wrapper) http.Handler { return once(muxOf(created, pattern)) }
+		withGet := func(o *client.Options) {
+			oncePerOrder(o)
+			o.Methods = []string{"GET"}
+		}
+		for name, c := range map[string]struct {
+			layout   func(wrapper) http.Handler
+			tune     func(*client.Options)
+			warnings int
+		}{
+			"a GET route":    {inside, oncePerOrder, 1},
+			"no guard":       {inside, func(*client.Options) {}, 0},
+			"GET in Methods": {inside, withGet, 0},
+			"the router":     {around, oncePerOrder, 0},
+		} {
+			var log bytes.Buffer
+			h := c.layout(middlewareWith(cluster, c.tune, logging(&log)))
+			for _, method := range []string{"GET", "HEAD"} {
+				do(h, requestTo(method+" /orders/7/return", "a"))
+			}
+			if got := strings.Count(log.String(), "add GET to Options.Methods"); got != c.warnings {
+				t.Errorf("%s: got the log %q, want %d warnings", name, &log, c.warnings)
+			}
+		}
+	})
+}

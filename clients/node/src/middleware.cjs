@@ -4,6 +4,7 @@
 const { adapt, hasLeft, isProtected, isSafe, needsKey, protectors, routeName, serverOf } = require('./call.cjs')
 const { callersOf } = require('./callers.cjs')
 const { OncedError, outcomeUnknown } = require('./errors.cjs')
+const { checkGetRoutes } = require('./get-routes.cjs')
 const { HeldResponse } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
 const { callTimeout, within } = require('./limits.cjs')
@@ -28,6 +29,7 @@ function onced(options) {
   const observer = settings.mode === 'observe' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   const patterns = new PatternCheck(settings.rules, settings.warnings)
+  const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
   let isSilent = !settings.account // All callers share their keys, and nobody has said so.
   if (settings.account === 'shared') settings.account = undefined
@@ -45,6 +47,7 @@ function onced(options) {
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
     patterns.note(call)
     unmatched.note(call)
+    checkGetRoute(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner

@@ -179,3 +179,23 @@ test('onced status shows a warning, even if the first node refuses it', withPack
   const { stdout } = await promisify(execFile)(process.env.ONCED_BINARY, ['status'], { env: { ONCED_NODES: node.url } }).catch(error => error)
   assert.match(stdout, /^warning:.*POST \/checkout/m)
 })
+
+const routers = {
+  ...Object.fromEntries(['express', 'express4'].map(name => [name, (add, t) => listen(add(optional(name)(), end), t)])),
+  Koa: (add, t) => listen(newKoa().use(add(newRouter(), done).routes()).callback(), t),
+}
+for (const [name, start] of Object.entries(routers)) {
+  test(`${name}: a guard on a GET route is logged once`, withRecentNode, async t => {
+    for (const [where, options, add, want] of [
+      ['a GET route', guarded, once => (router, handler) => router.get('/return', once, handler), 1],
+      ['no guard', { labels }, once => (router, handler) => router.get('/return', once, handler), 0],
+      ['all methods', guarded, once => (router, handler) => router.all('/return', once, handler), 0],
+      ['the router', guarded, once => (router, handler) => router.use(once).get('/return', handler), 0],
+      ['only its POST', guarded, once => (router, handler) => router.post('/return', once, handler).get('/return', handler), 0],
+    ]) {
+      const [middleware, warned] = protect(t, [], { client: new MemoryClient(), ...options })
+      await visit(await start(add(middleware), t), 'GET /return', 'GET /return')
+      assert.deepEqual(warned.map(message => message.includes('never protects a GET')), Array(want).fill(true), where)
+    }
+  })
+}
