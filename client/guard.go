@@ -28,15 +28,15 @@ func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
 	return m.Mode != Observe && !isSafe(r.Method) && m.isGuarded(r, next)
 }
 
-// checkGetRoute warns once if the handler of a GET pattern has a guard, although GET is not in Methods. A middleware
-// around a whole router sees no pattern yet, and passes GET requests on purpose.
+// checkGetRoute warns once if the handler of a GET pattern has a guard, but runs unprotected. Such a pattern also takes
+// HEAD. A middleware around a whole router sees no pattern yet, and passes these requests on purpose.
 func (m *middleware) checkGetRoute(r *http.Request, next http.Handler) {
-	if !strings.HasPrefix(r.Pattern, "GET ") || slices.Contains(m.Methods, http.MethodGet) || !m.isGuarded(r, next) {
+	if !strings.HasPrefix(r.Pattern, "GET ") || !m.isGuarded(r, next) {
 		return
 	}
 	m.warnOfGet.Do(func() {
-		orDefaultLog(m.Logger).Warn("client: a GET route has Pays or a guard, but each request runs again; add GET to Options.Methods",
-			"pattern", r.Pattern)
+		orDefaultLog(m.Logger).Warn("client: a GET route has Pays or a guard, but its requests run unprotected; call Once in the handler instead",
+			"method", r.Method, "pattern", r.Pattern)
 	})
 }
 

@@ -81,17 +81,17 @@ func TestGuardOnGetRouteIsLogged(t *testing.T) {
 			tune     func(*client.Options)
 			warnings int
 		}{
-			"a GET route":    {inside, oncePerOrder, 1},
-			"no guard":       {inside, func(*client.Options) {}, 0},
-			"GET in Methods": {inside, withGet, 0},
-			"the router":     {around, oncePerOrder, 0},
+			"a GET route":         {inside, oncePerOrder, 1},
+			"no guard":            {inside, func(*client.Options) {}, 0},
+			"HEAD not in Methods": {inside, withGet, 1},
+			"the router":          {around, oncePerOrder, 0},
 		} {
 			var log bytes.Buffer
 			h := c.layout(middlewareWith(cluster, c.tune, logging(&log)))
 			for _, method := range []string{"GET", "HEAD"} {
 				do(h, requestTo(method+" /orders/7/return", "a"))
 			}
-			if got := strings.Count(log.String(), "add GET to Options.Methods"); got != c.warnings {
+			if got := strings.Count(log.String(), "call Once in the handler"); got != c.warnings {
 				t.Errorf("%s: got the log %q, want %d warnings", name, &log, c.warnings)
 			}
 		}
