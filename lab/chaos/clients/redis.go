@@ -108,7 +108,7 @@ func readReply(replies *bufio.Reader) (linear.Response, error) {
 		return linear.Response{Outcome: linear.NotApplied}, nil
 	case line == "+OK" || line == ":1":
 		return linear.Response{Outcome: linear.Applied}, nil
-	case strings.HasPrefix(line, "-TRYAGAIN "):
+	case strings.HasPrefix(line, "-TRYAGAIN "), strings.HasPrefix(line, "-OOM the cluster refuses new keys"):
 		return linear.Response{}, nil
 	case !strings.HasPrefix(line, "$"):
 		return linear.Response{Outcome: line}, nil
