@@ -24,19 +24,22 @@ func (m *middleware) isGuarded(r *http.Request, next http.Handler) bool {
 func (o *operation) hasGuard() bool { return o.subject.IsGuarded() || o.payment.isSet() }
 
 // escapesGuard reports whether a request with a method that is not in Methods would get around a guard.
+// If GET has an effect, so has HEAD, because routers send it to the same handler.
 func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
-	return m.Mode != Observe && !isSafe(r.Method) && m.isGuarded(r, next)
+	actsAsGet := r.Method == http.MethodHead && slices.Contains(m.Methods, http.MethodGet)
+	hasEffect := actsAsGet || !isSafe(r.Method)
+	return m.Mode != Observe && hasEffect && m.isGuarded(r, next)
 }
 
-// checkGetRoute warns once if the handler of a GET pattern has a guard, but runs unprotected. Such a pattern also takes
-// HEAD. A middleware around a whole router sees no pattern yet, and passes these requests on purpose.
+// checkGetRoute warns once if the handler of a GET pattern has a guard, but runs unprotected. A middleware around a
+// whole router sees no pattern yet, and passes GET requests on purpose.
 func (m *middleware) checkGetRoute(r *http.Request, next http.Handler) {
 	if !strings.HasPrefix(r.Pattern, "GET ") || !m.isGuarded(r, next) {
 		return
 	}
 	m.warnOfGet.Do(func() {
-		orDefaultLog(m.Logger).Warn("client: a GET route has Pays or a guard, but its requests run unprotected; call Once in the handler instead",
-			"method", r.Method, "pattern", r.Pattern)
+		orDefaultLog(m.Logger).Warn("client: a GET route has Pays or a guard, but its requests run unprotected; "+
+			"call Once in the handler, and move that option there", "pattern", r.Pattern)
 	})
 }
 

@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/client/clienttest"
 )
 
 func TestUnprotectedMethodIsCounted(t *testing.T) {
@@ -72,19 +74,14 @@ func TestGuardOnGetRouteIsLogged(t *testing.T) {
 		created := respondingWith(201, "")
 		inside := func(once wrapper) http.Handler { return muxOf(once(created), pattern) }
 		around := func(once wrapper) http.Handler { return once(muxOf(created, pattern)) }
-		withGet := func(o *client.Options) {
-			oncePerOrder(o)
-			o.Methods = []string{"GET"}
-		}
 		for name, c := range map[string]struct {
 			layout   func(wrapper) http.Handler
 			tune     func(*client.Options)
 			warnings int
 		}{
-			"a GET route":         {inside, oncePerOrder, 1},
-			"no guard":            {inside, func(*client.Options) {}, 0},
-			"HEAD not in Methods": {inside, withGet, 1},
-			"the router":          {around, oncePerOrder, 0},
+			"a GET route": {inside, oncePerOrder, 1},
+			"no guard":    {inside, func(*client.Options) {}, 0},
+			"the router":  {around, oncePerOrder, 0},
 		} {
 			var log bytes.Buffer
 			h := c.layout(middlewareWith(cluster, c.tune, logging(&log)))
@@ -96,4 +93,21 @@ func TestGuardOnGetRouteIsLogged(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestHeadCannotEscapeGuardOfGet(t *testing.T) {
+	const pattern = "GET /orders/{order}/return"
+	withGet := func(o *client.Options) { o.Methods = []string{"GET"} }
+	listed := func(o *client.Options) {
+		o.Routes = map[string]client.Route{pattern: {Labels: o.Labels, OncePer: o.OncePer}}
+		o.Labels, o.OncePer = nil, onced.Guard{}
+	}
+	created := respondingWith(201, "")
+	inside := middlewareWith(clienttest.NewMemoryClient(), oncePerOrder, withGet)
+	around := middlewareWith(clienttest.NewMemoryClient(), oncePerOrder, withGet, listed)(muxOf(created, pattern, "GET /health"))
+	for _, h := range []http.Handler{muxOf(inside(created), pattern), around} {
+		send(t, h, "GET /orders/7/return", "a", 201)
+		send(t, h, "HEAD /orders/7/return", "b", 503)
+	}
+	send(t, around, "HEAD /health", "", 201)
 }
