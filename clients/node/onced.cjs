@@ -5421,14 +5421,18 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
  * @returns {boolean}
  */
 function isOnGetRoute({ framework, request, middleware }) {
-  /** @type {(step: any) => boolean} */
-  const isOwn = step => (step[unwrapped] ?? step.handle ?? step) === middleware
-  /** @type {any[]} */
-  const layers = (framework === 'koa' ? request.matched : request.route?.stack) ?? []
-  const own = layers.filter(layer => (layer.stack ?? [layer]).some(isOwn))
-  const methods = own.flatMap(layer => layer.methods ?? layer.method?.toUpperCase())
-  return methods.includes('GET') && !methods.includes('POST')
+  if (framework === 'koa') {
+    /** @type {{ methods: string[], stack: any[] }[]} */
+    const routes = request.matched ?? []
+    return routes.some(({ methods, stack }) => isForGet(methods) && stack.some(step => (step[unwrapped] ?? step) === middleware))
+  }
+  /** @type {{ method?: string, handle: Function }[]} */
+  const steps = request.route?.stack ?? []
+  return isForGet(steps.filter(({ handle }) => handle === middleware).map(({ method }) => method?.toUpperCase()))
 }
+
+/** @type {(methods: (string | undefined)[]) => boolean} */
+const isForGet = methods => methods.includes('GET') && !methods.includes('POST')
 
 /**
  * Returns a function that takes each call, and warns once if its GET route has a guard.
@@ -5442,7 +5446,7 @@ function checkGetRoutes(rules, log) {
     if (!mayWarn || call.req.method !== 'GET' || !isOnGetRoute(call)) return
     mayWarn = false
     log.warn('onced: a GET route has pays or a guard, but the middleware never protects a GET, so each request runs again; ' +
-      'call once in the handler instead')
+      'call once in the handler, and move that option there')
   }
 }
 
@@ -7935,4 +7939,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.c6df1f54b3519825')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.50169b09854af13f')] ??= module.exports

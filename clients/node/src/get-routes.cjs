@@ -13,14 +13,18 @@ const { unwrapped } = require('./koa.cjs')
  * @returns {boolean}
  */
 function isOnGetRoute({ framework, request, middleware }) {
-  /** @type {(step: any) => boolean} */
-  const isOwn = step => (step[unwrapped] ?? step.handle ?? step) === middleware
-  /** @type {any[]} */
-  const layers = (framework === 'koa' ? request.matched : request.route?.stack) ?? []
-  const own = layers.filter(layer => (layer.stack ?? [layer]).some(isOwn))
-  const methods = own.flatMap(layer => layer.methods ?? layer.method?.toUpperCase())
-  return methods.includes('GET') && !methods.includes('POST')
+  if (framework === 'koa') {
+    /** @type {{ methods: string[], stack: any[] }[]} */
+    const routes = request.matched ?? []
+    return routes.some(({ methods, stack }) => isForGet(methods) && stack.some(step => (step[unwrapped] ?? step) === middleware))
+  }
+  /** @type {{ method?: string, handle: Function }[]} */
+  const steps = request.route?.stack ?? []
+  return isForGet(steps.filter(({ handle }) => handle === middleware).map(({ method }) => method?.toUpperCase()))
 }
+
+/** @type {(methods: (string | undefined)[]) => boolean} */
+const isForGet = methods => methods.includes('GET') && !methods.includes('POST')
 
 /**
  * Returns a function that takes each call, and warns once if its GET route has a guard.
@@ -34,7 +38,7 @@ function checkGetRoutes(rules, log) {
     if (!mayWarn || call.req.method !== 'GET' || !isOnGetRoute(call)) return
     mayWarn = false
     log.warn('onced: a GET route has pays or a guard, but the middleware never protects a GET, so each request runs again; ' +
-      'call once in the handler instead')
+      'call once in the handler, and move that option there')
   }
 }
 

@@ -188,6 +188,7 @@ for (const [name, start] of Object.entries(routers)) {
   test(`${name}: a guard on a GET route is logged once`, withRecentNode, async t => {
     for (const [where, options, add, want] of [
       ['a GET route', guarded, once => (router, handler) => router.get('/return', once, handler), 1],
+      ['also its POST', guarded, once => (router, handler) => router.post('/return', once, handler).get('/return', once, handler), 1],
       ['no guard', { labels }, once => (router, handler) => router.get('/return', once, handler), 0],
       ['all methods', guarded, once => (router, handler) => router.all('/return', once, handler), 0],
       ['the router', guarded, once => (router, handler) => router.use(once).get('/return', handler), 0],
