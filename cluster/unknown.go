@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/pace"
 	"github.com/onced/onced/protect"
 	"github.com/onced/onced/store"
 )
@@ -18,6 +19,7 @@ const (
 	unknownInterval  = 10 * time.Second
 	maxUnknownRoutes = 100
 	maxUnknownLines  = 50 // log lines for each interval
+	rowsPerRest      = 500
 	otherRoutes      = "other"
 )
 
@@ -27,7 +29,7 @@ func (n *Node) watchUnknown() {
 	var term uint64          // the last term in which this node was the leader
 	var logged onced.Instant // in that term, it has logged the records that became unknown before this time
 	for n.ctx.Err() == nil {
-		start := time.Now()
+		pacer, rows := pace.Start(), 0
 		if serving := n.servingTerm.Load(); serving != term {
 			term, logged = serving, 0 // the previous leader may not have logged the last ones
 		}
@@ -40,6 +42,10 @@ func (n *Node) watchUnknown() {
 				return err
 			}
 			scan.add(row)
+			rows++
+			if rows%rowsPerRest == 0 {
+				pacer.Rest(n.ctx)
+			}
 			return n.ctx.Err()
 		}
 		err := n.table.ListAll(store.ListQuery{Open: true}, add)
@@ -67,7 +73,7 @@ func (n *Node) watchUnknown() {
 			logged = now
 		}
 		// Even with millions of records, the scans use at most 5 percent of one CPU.
-		sleep(n.ctx, max(unknownInterval, 20*time.Since(start)))
+		sleep(n.ctx, max(unknownInterval, pacer.Pause(20)))
 	}
 }
 

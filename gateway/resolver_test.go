@@ -311,6 +311,37 @@ func TestSlowSearch(t *testing.T) {
 	}
 }
 
+// endlessList is a Keeper whose list never ends, and takes a second for each page.
+type endlessList struct {
+	*hookedKeeper
+	pages atomic.Int32
+}
+
+func (k *endlessList) List(ctx context.Context, _ onced.ListRequest) (onced.ListResult, error) {
+	if ctx.Err() != nil {
+		return onced.ListResult{}, ctx.Err()
+	}
+	k.pages.Add(1)
+	time.Sleep(time.Second)
+	return onced.ListResult{NextCursor: "next"}, nil
+}
+
+// TestSearchRestsBetweenPages verifies that a gateway that starts beside many unknown keys leaves the cluster time for calls.
+func TestSearchRestsBetweenPages(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		keeper := &endlessList{hookedKeeper: newHookedKeeper()}
+		g, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{policy("probe")}}, Deps{Keeper: keeper})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(18 * time.Second)
+		drain(t, g)
+		if n := keeper.pages.Load(); n != 4 {
+			t.Errorf("got %d pages within 18s, want 4", n)
+		}
+	})
+}
+
 // TestLookupBetweenSearches verifies that a gateway takes over another gateway's lookup after 30 seconds,
 // without waiting for its next search.
 func TestLookupBetweenSearches(t *testing.T) {

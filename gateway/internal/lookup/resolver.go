@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/pace"
 )
 
 // Deps are the dependencies of a Resolver. All are required.
@@ -220,9 +221,12 @@ func (r *Resolver) lookUp(ctx context.Context, u *unknownOperation) {
 // search schedules lookups for the operations of other gateways, which may have failed. It suggests a pause before the
 // next search. The pause grows with the duration of the search, to spare the cluster.
 func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
-	start := time.Now()
+	pacer := pace.Start()
 	list := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
 	for more := true; more; more = list.Cursor != "" {
+		if list.Cursor != "" {
+			pacer.Rest(ctx)
+		}
 		call, cancel := context.WithTimeout(ctx, r.deps.RequestTimeout)
 		page, err := r.deps.Internal.List(call, list)
 		cancel()
@@ -245,7 +249,7 @@ func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 		}
 		list.Cursor = page.NextCursor
 	}
-	return 10 * time.Since(start)
+	return pacer.Pause(10)
 }
 
 // resolve looks up an operation once and records the outcome. It returns when to try again, or the zero time if there
