@@ -33,6 +33,7 @@ type adviceTest struct {
 	credentials  string            // of the client
 	probeHeaders map[string]string // of the gateways
 	more         int               // gateways in addition to two
+	endlessList  bool              // no search for unknown keys ends
 }
 
 // ServeHTTP implements the service.
@@ -77,6 +78,9 @@ func (a *adviceTest) start(t *testing.T, route Route) (stop func()) {
 	table := newHookedKeeper()
 	keepers := append([]onced.Keeper{&crashingKeeper{hookedKeeper: table, dead: a.died}, table}, slices.Repeat([]onced.Keeper{table}, a.more)...)
 	for _, keeper := range keepers {
+		if a.endlessList {
+			keeper = &endlessList{hookedKeeper: table}
+		}
 		config := Config{Upstream: "http://service", Tenant: "single", ProbeHeaders: a.probeHeaders, Routes: []Route{route}}
 		g, err := New(config, Deps{Keeper: keeper, Dial: listener.Dial, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {

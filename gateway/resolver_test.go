@@ -342,6 +342,18 @@ func TestSearchRestsBetweenPages(t *testing.T) {
 	})
 }
 
+// TestLookupDuringSearch verifies that a gateway looks up its own operation while it reads many unknown keys.
+func TestLookupDuringSearch(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		a := &adviceTest{fail: breaks, lookUp: found, endlessList: true}
+		defer a.start(t, policy("probe"))()
+		a.send()
+		if took := a.settles(t, onced.StateCompleted); took.Round(time.Second) != lookup.MinPause {
+			t.Errorf("the outcome was settled after %s, want %s", took, lookup.MinPause)
+		}
+	})
+}
+
 // TestLookupBetweenSearches verifies that a gateway takes over another gateway's lookup after 30 seconds,
 // without waiting for its next search.
 func TestLookupBetweenSearches(t *testing.T) {

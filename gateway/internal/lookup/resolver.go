@@ -85,7 +85,12 @@ func NewResolver(d Deps) *Resolver {
 }
 
 // Start starts the lookups in the background, which continue until ctx ends. Later calls have no effect.
-func (r *Resolver) Start(ctx context.Context) { r.start.Do(func() { go r.run(ctx) }) }
+func (r *Resolver) Start(ctx context.Context) {
+	r.start.Do(func() {
+		go r.run(ctx)
+		go r.searchRegularly(ctx) // A search can take minutes, and no lookup must wait for it.
+	})
+}
 
 // Suspend prevents lookups in the background, for tests that count lookups. It must be called before the first one.
 func (r *Resolver) Suspend() {
@@ -98,9 +103,11 @@ func (r *Resolver) Suspend() {
 func (r *Resolver) Add(id onced.ID, token onced.Token, request *http.Request) {
 	now := time.Now()
 	r.schedule(&unknownOperation{id: id, token: token, request: outbound.Detach(request), since: now, next: now.Add(MinPause)})
+	r.wake()
 }
 
 // schedule adds an operation. One that search found is added only if its attempt is new and there is room for it.
+// The caller must call wake afterward.
 func (r *Resolver) schedule(u *unknownOperation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +131,6 @@ func (r *Resolver) schedule(u *unknownOperation) {
 	}
 	r.unknown[u.id] = u
 	r.headers += headerSize(u.request)
-	r.wake()
 }
 
 // forget removes an operation. The caller holds mu.
@@ -155,15 +161,8 @@ func (r *Resolver) wake() {
 
 // run looks up operations until ctx ends.
 func (r *Resolver) run(ctx context.Context) {
-	var previous time.Duration // the pause that the previous search asked for
-	for search := time.Now(); ctx.Err() == nil; {
-		if !time.Now().Before(search) {
-			pause := r.search(ctx)
-			// The pause grows only after two slow searches in a row, because a single one may have waited for a leader.
-			search = time.Now().Add(max(searchInterval, min(pause, previous)))
-			previous = pause
-		}
-		timer := time.NewTimer(time.Until(r.startLookups(ctx, search)))
+	for ctx.Err() == nil {
+		timer := time.NewTimer(time.Until(r.startLookups(ctx, time.Now().Add(MaxPause))))
 		select {
 		case <-ctx.Done():
 		case <-r.changed:
@@ -218,6 +217,20 @@ func (r *Resolver) lookUp(ctx context.Context, u *unknownOperation) {
 	r.wake()
 }
 
+// searchRegularly repeats search until ctx ends.
+func (r *Resolver) searchRegularly(ctx context.Context) {
+	var previous time.Duration // the pause that the previous search asked for
+	for ctx.Err() == nil {
+		pause := r.search(ctx)
+		// The pause grows only after two slow searches in a row, because a single one may have waited for a leader.
+		select {
+		case <-time.After(max(searchInterval, min(pause, previous))):
+		case <-ctx.Done():
+		}
+		previous = pause
+	}
+}
+
 // search schedules lookups for the operations of other gateways, which may have failed. It suggests a pause before the
 // next search. The pause grows with the duration of the search, to spare the cluster.
 func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
@@ -247,6 +260,7 @@ func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 			}
 			r.schedule(&unknownOperation{id: rec.ID, token: rec.Token, since: due, next: due})
 		}
+		r.wake()
 		list.Cursor = page.NextCursor
 	}
 	return pacer.Pause(10)
