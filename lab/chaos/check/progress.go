@@ -26,7 +26,9 @@ var Limits = []Limit{
 	{Situation: history.LeaderFails, Pause: 3 * time.Second},
 	// A leader that loses many packets can keep its role, while TCP doubles the wait after each loss.
 	{Situation: history.BadLinks, Pause: 10 * time.Second},
-	{Situation: history.SlowNeeded, Syncs: 8},
+	// A write waits for up to three syncs. A new segment of the log, as in a purge, adds three. Calls then time out,
+	// and the next ones need three more. The last one allows for the time outside the disk.
+	{Situation: history.SlowNeeded, Syncs: 10},
 	// The disks do not become slow at the same instant, so the first leader may step aside. Its successor may need a
 	// second vote.
 	{Situation: history.AllSlow, Elections: 2},

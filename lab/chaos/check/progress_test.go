@@ -58,9 +58,9 @@ func TestPauses(t *testing.T) {
 			situation: history.LeaderSlow, delay: 500, probes: append(probes(10_500, 15_000, 500), probes(15_020, 20_000, 5)...),
 			pause: 5020, violation: "no write was faster than the slow sync of 0.50 s",
 		},
-		"a needed slow leader writes": {situation: history.SlowNeeded, delay: 500, probes: probes(14_000, 20_000, 1500), pause: 4000},
+		"a needed slow leader writes": {situation: history.SlowNeeded, delay: 500, probes: probes(14_600, 20_000, 1500), pause: 4600},
 		"a needed slow leader stops": {
-			situation: history.SlowNeeded, delay: 300, probes: probes(14_000, 20_000, 900), pause: 4000, violation: "the limit is 2.40 s",
+			situation: history.SlowNeeded, delay: 300, probes: probes(14_000, 20_000, 900), pause: 4000, violation: "the limit is 3.00 s",
 		},
 
 		"leadership stays":   {situation: history.AllSlow, delay: 2000, elections: 2, pause: 10_000},
