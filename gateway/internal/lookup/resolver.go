@@ -88,7 +88,7 @@ func NewResolver(d Deps) *Resolver {
 func (r *Resolver) Start(ctx context.Context) {
 	r.start.Do(func() {
 		go r.run(ctx)
-		go r.searchRegularly(ctx) // A search can take minutes, and no lookup must wait for it.
+		go r.searchRegularly(ctx) // A search can take minutes, so lookups must not wait for it.
 	})
 }
 

@@ -26,8 +26,8 @@ var Limits = []Limit{
 	{Situation: history.LeaderFails, Pause: 3 * time.Second},
 	// A leader that loses many packets can keep its role, while TCP doubles the wait after each loss.
 	{Situation: history.BadLinks, Pause: 10 * time.Second},
-	// A write waits for up to three syncs. A new segment of the log, as in a purge, adds three. Calls then time out,
-	// and the next ones need three more. The last one allows for the time outside the disk.
+	// A write waits for up to three syncs, and for three more if a purge starts a new log segment. If it then times out,
+	// the next write needs another three. The tenth sync is a margin for work other than syncing.
 	{Situation: history.SlowNeeded, Syncs: 10},
 	// The disks do not become slow at the same instant, so the first leader may step aside. Its successor may need a
 	// second vote.
