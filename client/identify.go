@@ -2,7 +2,6 @@ package client
 
 import (
 	"crypto/sha256"
-	"fmt"
 	"io"
 	"maps"
 	"mime/multipart"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/protect"
 )
 
@@ -95,7 +95,7 @@ func appendFiles(text []byte, form *multipart.Form) ([]byte, error) {
 			if err != nil {
 				return nil, err
 			}
-			text = fmt.Appendf(text, "\n%q %q %q %x", field, header.Filename, header.Header.Get("Content-Type"), digest.Sum(nil))
+			text = append(text, frozen.Sprintf("\n%q %q %q %x", field, header.Filename, header.Header.Get("Content-Type"), digest.Sum(nil))...)
 		}
 	}
 	return text, nil

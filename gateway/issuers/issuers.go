@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/protect"
 )
 
@@ -240,6 +241,6 @@ func readNotes(ctx context.Context, k onced.Keeper, subject string) (map[string]
 }
 
 func digest(parts ...string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", parts))
+	sum := sha256.Sum256([]byte(frozen.Sprintf("%q", parts)))
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/protect"
 )
 
@@ -178,7 +179,7 @@ func (p *Policy) ProbeURL(key onced.Key, segments []string) (*url.URL, error) {
 func (s *Settings) servicesOf(secret []byte, p *Policy) []string {
 	identify := func(upstream, machine string) string {
 		mac := hmac.New(sha256.New, secret)
-		fmt.Fprintf(mac, "onced gateway service v1 %q %q %q %q", s.Account.Header, p.Match, upstream, machine)
+		mac.Write([]byte(frozen.Sprintf("onced gateway service v1 %q %q %q %q", s.Account.Header, p.Match, upstream, machine)))
 		return base64.RawURLEncoding.EncodeToString(mac.Sum(nil)[:12])
 	}
 	services := []string{identify(s.Upstream.String(), s.machine)}

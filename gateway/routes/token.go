@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/issuers"
+	"github.com/onced/onced/internal/frozen"
 )
 
 // tokenLeeway is how far the clocks of the gateway and the issuer can differ.
@@ -144,7 +145,7 @@ func (v *tokenVerifier) caller(issuer, value string) Caller {
 
 // tenant returns the tenant for the value of the claim. The same value from another issuer is another account.
 func (v *tokenVerifier) tenant(issuer, value string) string {
-	return onced.HashedTenant(value, fmt.Sprintf("onced gateway token v1 %q %q %q", issuer, v.claim, value))
+	return onced.HashedTenant(value, frozen.Sprintf("onced gateway token v1 %q %q %q", issuer, v.claim, value))
 }
 
 var wholeNumber = regexp.MustCompile(`^-?[0-9]+$`)

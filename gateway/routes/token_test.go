@@ -316,3 +316,16 @@ func TestInvalidTokenOptions(t *testing.T) {
 		}
 	}
 }
+
+// The tenants are those of release 1.1.0. Go knows the emoji only since version 1.27.
+func TestTenantIsTheSameInEveryGo(t *testing.T) {
+	v := tokenVerifier{claim: "sub"}
+	for account, want := range map[string]string{
+		"zoë":           "zo_@EHBbr-yKpsUiV2us0ywr3g",
+		"ann\U0001fae9": "ann_@7B5wuawvrG56Bm_z3R7k2A",
+	} {
+		if got := v.tenant("https://id.example.com", account); got != want {
+			t.Errorf("%+q has the tenant %s, want %s", account, got, want)
+		}
+	}
+}

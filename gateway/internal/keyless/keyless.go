@@ -12,10 +12,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/protect"
 )
@@ -50,7 +50,7 @@ type Lock struct {
 func NewLock(attempt *protect.Operation) *Lock {
 	r := attempt.Request.WithDefaults()
 	// The labels include the order, which can be in a part of the request that the fingerprint leaves out.
-	request := fmt.Sprintf("%q %q %q %q", r.Fingerprint, attempt.Request.OwnerSuffix, r.Pays.Name, r.Subject.Labels)
+	request := frozen.Sprintf("%q %q %q %q", r.Fingerprint, attempt.Request.OwnerSuffix, r.Pays.Name, r.Subject.Labels)
 	return &Lock{record: protect.Operation{
 		Keeper: attempt.Internal, Timeout: attempt.Timeout, Log: attempt.Log,
 		Request: onced.ReserveRequest{

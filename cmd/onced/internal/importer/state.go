@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/internal/textfile"
 )
 
@@ -25,7 +26,7 @@ type State struct {
 // NewState returns the state of an import that starts at the beginning. identity contains everything that determines
 // what is imported, and where to.
 func NewState(file string, identity ...string) *State {
-	return &State{file: file, StartedAt: time.Now(), Digest: fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", identity)))}
+	return &State{file: file, StartedAt: time.Now(), Digest: fmt.Sprintf("%x", sha256.Sum256([]byte(frozen.Sprintf("%q", identity))))}
 }
 
 // Load replaces s with the state in its file. It returns an error if that belongs to another import.
