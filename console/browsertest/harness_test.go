@@ -292,7 +292,17 @@ func (b *browser) click(selector, text string) {
 	b.t.Helper()
 	target := fmt.Sprintf(`[...document.querySelectorAll(%q)].find(e => e.checkVisibility() && !e.disabled && e.innerText.includes(%q))`, selector, text)
 	b.waitFor(target)
-	b.run(chromedp.Click(chromedp.JSPath(target)))
+	b.runClick(chromedp.Click(chromedp.JSPath(target)))
+}
+
+// runClick repeats a click that has failed, because a list replaces its rows when the cluster reports a new count.
+func (b *browser) runClick(click chromedp.Action[chromedp.Void]) {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
+	defer cancel()
+	if chromedp.Do(ctx, click) != nil {
+		b.run(click)
+	}
 }
 
 const tokenField = chromedp.CSS("#token")

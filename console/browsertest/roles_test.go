@@ -20,7 +20,7 @@ func TestClient(t *testing.T) {
 	b.click("nav a", "Unknown outcomes")
 	b.waitTexts("tbody th a", "order-2002")
 	b.waitText("main", "This requires a token with the role operator.")
-	b.waitTexts("main input, main button")
+	b.waitTexts("tbody th a, main [type=checkbox], main button", "order-2002") // The row has nothing that settles it.
 	b.click("tbody a", "order-2002")
 	b.waitText("h1", "The operation may or may not have happened")
 	b.waitTexts("main button", "Copy link")

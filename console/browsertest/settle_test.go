@@ -117,7 +117,7 @@ func TestSettleTooLate(t *testing.T) {
 func (b *browser) toggle(keys ...string) {
 	b.t.Helper()
 	for _, key := range keys {
-		b.run(chromedp.Click(chromedp.CSS(fmt.Sprintf("[aria-label='Select %s']", key))))
+		b.runClick(chromedp.Click(chromedp.CSS(fmt.Sprintf("[aria-label='Select %s']", key))))
 	}
 }
 
