@@ -143,7 +143,9 @@ func TestSystemErrorIsNotDamage(t *testing.T) {
 					if err := os.Rename(path, path+"2"); err != nil {
 						t.Fatal(err)
 					}
-					d := mustOpen(t, path+"2")
+					// The cleanups of mustOpen would keep thousands of closed directories in memory.
+					d, err := Open(path+"2", Options{Fatal: noFatal(t), CacheBytes: 1 << 20})
+					must(t, err)
 					if d.Table().Applied() != usedRecords {
 						t.Errorf("%v in %+v: the table ends at %d", failure.errno, failed.Load(), d.Table().Applied())
 					}
