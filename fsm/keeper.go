@@ -160,7 +160,9 @@ func ReserveResult(id onced.ID, r Result) (onced.ReserveResult, error) {
 		return granted, nil
 	case OutcomeAsk, OutcomeAskOrder:
 		q := QuestionOf(id, r.Row)
-		q.Order = r.Outcome == OutcomeAskOrder
+		if r.Outcome == OutcomeAskOrder { // All accounts share the row of an order, so nothing else in it is for the caller.
+			q = onced.Question{ID: id, Token: q.Token, Within: q.Within, Order: true}
+		}
 		return onced.ReserveResult{Question: &q}, nil
 	case OutcomeInProgress, OutcomeUnknown:
 		if r.Row.named() != nil && !r.Row.IsErased() {
