@@ -41,6 +41,12 @@ func (o *operation) leave() {
 	o.freeSlot()
 }
 
+// takeSlot takes a slot for the operation. It returns false if no slot is free.
+func (o *operation) takeSlot() bool {
+	o.admitted = o.g.enter(o.cfg, o.policy, o.id.Tenant)
+	return o.admitted
+}
+
 // freeSlot frees the operation's slot, if it has one.
 func (o *operation) freeSlot() {
 	if o.admitted {
@@ -58,19 +64,27 @@ func (o *operation) admission() *admission.Admission {
 	}
 }
 
-// round asks the breaker, takes a slot, and then reserves the key. The order matters, because a reservation that cannot run
+// round waits for the breaker, takes a slot, and then reserves the key. The order matters, because a reservation that cannot run
 // would block the key.
 func (o *operation) round(left time.Duration) admission.Result {
-	if err := o.passBreaker(); err != nil {
+	end := time.Now().Add(left)
+	if err := o.passBreaker(left); err != nil {
+		o.leave()
 		return admission.Result{Err: err}
 	}
-	o.admitted = o.g.enter(o.cfg, o.policy, o.id.Tenant)
 	if !o.admitted {
 		o.g.gated.gate.Overflowed()
 		o.leave()
 		return admission.Result{NoSlot: true}
 	}
+	if o.delayed {
+		left = max(time.Until(end), 0)
+	}
 	r := o.reserve(left)
+	if r.Err == nil && !r.Replayed && o.checkStillWanted() != nil {
+		o.settle(protect.Ending{Outcome: protect.NotExecuted}, nil)
+		r.Err = errNotWanted
+	}
 	if r.Err != nil || r.Replayed {
 		o.leave()
 	}

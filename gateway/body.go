@@ -18,7 +18,7 @@ import (
 
 // bodyMemory counts the bytes of bodies in memory, in total and for each tenant.
 type bodyMemory struct {
-	meter Meter
+	meter Meter // can be nil
 
 	mu          sync.Mutex
 	limit, used int64
@@ -67,7 +67,9 @@ func (m *bodyMemory) addLocked(tenant string, n int64) {
 	if m.byTenant[tenant] += n; m.byTenant[tenant] == 0 {
 		delete(m.byTenant, tenant)
 	}
-	m.meter.BodyBytes(n)
+	if m.meter != nil {
+		m.meter.BodyBytes(n)
+	}
 }
 
 // addBody counts n bytes of the request body until the operation ends. It returns an unavailable problem if they

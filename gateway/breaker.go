@@ -1,8 +1,11 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/breaker"
@@ -12,33 +15,94 @@ import (
 
 // This file connects requests to package breaker.
 
-// passBreaker returns an error if the route's breaker refuses the request. It refuses only keys without a record.
-func (o *operation) passBreaker() error {
+// delayedOverhead is what a delayed request counts besides its body, for its connection and its goroutines.
+const delayedOverhead = 16 << 10
+
+var errNotWanted = onced.Problemf(onced.CodeUnavailable, "the client has left or the gateway is shutting down; nothing was started")
+
+// passBreaker takes a slot if one is free, unless the route's breaker refuses the request. The breaker concerns only keys without
+// a record, and first delays them for up to left.
+func (o *operation) passBreaker(left time.Duration) error {
+	route := o.policy.Match
 	if o.policy.HasBreaker {
-		o.circuit = o.cfg.limiters[o.policy.Match].breaker.Attempt(o.id.Tenant, o.policy.Timeout)
+		target := fmt.Sprintf("%s%.200s/%.100s", o.req.Method, o.req.URL.Path, o.req.URL.RawQuery)
+		o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout)
 	}
 	cause := o.circuit.Stopped()
 	if cause == "" {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
-	defer cancel()
-	_, err := o.g.Internal.Get(ctx, onced.GetRequest{ID: o.id, Stale: true}) // A replay needs no majority.
-	switch code := onced.CodeOf(err); {
-	case code == onced.CodeUnavailable:
-		return err
-	case code != onced.CodeKeyNotFound, o.circuit.TakeTrial():
-		return nil
+		if o.takeSlot() || !o.circuit.HasDelayed() {
+			return nil
+		}
 	}
 
+	isNew, err := o.isNewKey()
+	if isNew {
+		if cause != "" && o.g.logLimit.due(route, cause) {
+			o.log.Warn("gateway: the circuit breaker delays or refuses new keys, because the service "+cause, "route", route, "tenant", o.id.Tenant)
+		}
+		if o.delay(left) {
+			return o.checkStillWanted()
+		}
+		if o.delayed { // A duplicate may have run meanwhile.
+			isNew, err = o.isNewKey()
+			cause = cmp.Or(o.circuit.Stopped(), cause)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case !isNew:
+		o.takeSlot()
+	case cause != "":
+		return o.refuseNewKey(cause)
+	}
+	return o.checkStillWanted()
+}
+
+// isNewKey reports whether the key has no record. It needs no majority, because a replay needs none.
+func (o *operation) isNewKey() (bool, error) {
+	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
+	defer cancel()
+	_, err := o.g.Internal.Get(ctx, onced.GetRequest{ID: o.id, Stale: true})
+	if onced.CodeOf(err) == onced.CodeUnavailable {
+		return false, err
+	}
+	return onced.CodeOf(err) == onced.CodeKeyNotFound, nil
+}
+
+// delay waits for up to left until the breaker lets the request pass and it has a slot, and reports whether it has one. Delayed
+// requests may use only a part of the memory for bodies, so that the rest remains for replays.
+func (o *operation) delay(left time.Duration) bool {
+	if o.prefer.async { // The client would rather get its 202 late than not at all.
+		left = max(left, o.policy.Wait-time.Since(o.started))
+	}
+	size := o.bodyBytes + delayedOverhead
+	if left > 0 && o.g.delayed.tryAdd(o.id.Tenant, size, 0, o.cfg.Account.Single()) {
+		defer o.g.delayed.add(o.id.Tenant, -size)
+		o.delayed = true
+	} else {
+		left = 0
+	}
+	ctx, cancel := o.admission().WaitContext(left)
+	defer cancel()
+	return o.circuit.Await(ctx, o.takeSlot)
+}
+
+// checkStillWanted returns an error if a delayed request must not start. Its caller may have given up and paid in another way.
+func (o *operation) checkStillWanted() error {
+	if o.delayed && !o.admission().StillWanted() {
+		return errNotWanted
+	}
+	return nil
+}
+
+// refuseNewKey counts a refusal of the breaker, and returns its error.
+func (o *operation) refuseNewKey(cause string) error {
 	route := o.policy.Match
 	o.g.Meter.Overloaded(route, "breaker")
 	o.g.counts.add(onced.Report{Warnings: []onced.Warning{{Kind: "breaker", Subject: reportname.Shorten(route)}}})
-	if o.g.logLimit.due(route, cause) {
-		o.log.Warn("gateway: the circuit breaker refuses new keys, because the service "+cause, "route", route, "tenant", o.id.Tenant)
-	}
 	problem := onced.Problemf(onced.CodeUpstreamUnavailable, "the service behind the gateway %s; nothing was started", cause)
-	return retryAfter(problem, breaker.TrialPause)
+	return retryAfter(problem, 5*time.Second)
 }
 
 // breakerResult returns what a response says about the service. A 4xx says nothing, because any client can cause one, and

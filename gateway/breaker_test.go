@@ -1,7 +1,10 @@
 package gateway
 
 import (
+	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -45,14 +48,15 @@ func TestWhereTheBreakerIsOn(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			runTill(t, Config{Tenant: c.account, Routes: []Route{c.route}}, func(s *till) {
 				s.failTen(c.status)
+				s.pay("trial", "Status", c.status, "Charges", "no", "X-Account", "a0")
 				lookups := len(s.lookups)
 				if !c.stops {
-					s.pay("new").want(201)
+					s.post("/orders/8/pay", "new").want(201)
 					return
 				}
 				s.keeper.hook(&s.keeper.reserve, unavailable)
-				s.pay("new").stopped()
-				s.want(10, lookups)
+				s.post("/orders/8/pay", "new").stopped()
+				s.want(11, lookups)
 			})
 		})
 	}
@@ -73,6 +77,7 @@ func TestBreakerRefusesOnlyNewKeys(t *testing.T) {
 		s.pay("running").want(409, "request_in_progress")
 		s.post("/refund", "other").want(201)
 		(<-running).want(201)
+		s.pay("first-trial", "Status", "502").want(502)
 		s.pay("new").stopped()
 
 		status := onced.ClusterStatus{Reported: s.g.RecentCounts()}
@@ -89,6 +94,93 @@ func TestBreakerRefusesOnlyNewKeys(t *testing.T) {
 		(<-trial).want(201)
 		s.pay("fails", "Status", "500").want(500)
 		s.pay("new").want(201)
+	})
+}
+
+// stall stops the route, and leaves no trial for the next six seconds.
+func (s *till) stall() {
+	s.failTen("502")
+	time.Sleep(time.Minute)
+	s.post("/orders/8/pay", "trial", "Status", "502").want(502)
+}
+
+func TestDelayedRequest(t *testing.T) {
+	route := with(plainRoute, func(r *Route) { r.Wait, r.MaxConcurrent = "3s", "1" })
+	runTill(t, Config{Routes: []Route{route}}, func(s *till) {
+		s.pay("done").want(201)
+		s.stall()
+		delayed := s.begin(func() tillReply { return s.pay("new") })
+		if _, err := s.keeper.Get(s.t.Context(), onced.GetRequest{ID: onced.ID{Tenant: "acme", Key: "new"}}); onced.CodeOf(err) != onced.CodeKeyNotFound {
+			s.t.Errorf("the delayed request has a record: %v", err)
+		}
+		if r := s.pay("done").want(201); r.took != 0 {
+			s.t.Errorf("the replay took %s", r.took)
+		}
+		r := <-delayed
+		r.stopped()
+		if r.took != 3*time.Second {
+			s.t.Errorf("the refusal took %s", r.took)
+		}
+		time.Sleep(2 * time.Second)
+		first := s.begin(func() tillReply { return s.pay("new") })
+		s.pay("new").want(201)
+		(<-first).want(201)
+		s.want(13, 0)
+	})
+}
+
+func TestDelayedRequestEndsWithItsCaller(t *testing.T) {
+	for _, leaves := range []string{"while delayed", "while reserving", "never, but the gateway stops"} {
+		t.Run(leaves, func(t *testing.T) {
+			runTill(t, Config{Routes: []Route{with(plainRoute, func(r *Route) { r.Wait = "30s" })}}, func(s *till) {
+				s.stall()
+				ctx, leave := context.WithCancel(s.t.Context())
+				defer leave()
+				w := httptest.NewRecorder()
+				r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/orders/7/pay", nil)
+				r.Header = http.Header{onced.KeyHeader: {"new"}, "X-Account": {"acme"}}
+				delayed := s.begin(func() tillReply {
+					s.g.ServeHTTP(w, r)
+					return tillReply{w, s.t, 0}
+				})
+				switch leaves {
+				case "while delayed":
+					time.Sleep(5 * time.Second)
+					leave()
+				case "while reserving":
+					s.keeper.hook(&s.keeper.reserve, func() error { leave(); return nil })
+				default:
+					s.restart()
+				}
+				(<-delayed).want(503, `"retry":"same_key"`)
+				time.Sleep(time.Minute)
+				s.want(11, 0)
+				s.pay("new").want(201)
+			})
+		})
+	}
+}
+
+func TestDelayedRequestsLeaveMemoryForReplays(t *testing.T) {
+	route := with(plainRoute, func(r *Route) { r.Wait = "3s" })
+	runTill(t, Config{MaxBodyMemory: "1MiB", Routes: []Route{route}}, func(s *till) {
+		body := strings.Repeat("x", 100<<10)
+		s.pay("done", "Body", body).want(201)
+		s.stall()
+		var replies []<-chan tillReply
+		for i, account := range []string{"acme", "acme", "acme", "b", "b", "c"} {
+			replies = append(replies, s.begin(func() tillReply { return s.pay(fmt.Sprint("new", i), "Body", body, "X-Account", account) }))
+		}
+		s.pay("done", "Body", body).want(201)
+		var took []time.Duration
+		for _, reply := range replies {
+			r := <-reply
+			r.stopped()
+			took = append(took, r.took)
+		}
+		if got := fmt.Sprint(took); got != "[3s 3s 0s 3s 3s 0s]" {
+			s.t.Errorf("the refusals took %s", got)
+		}
 	})
 }
 

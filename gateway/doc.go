@@ -9,7 +9,7 @@
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
 //     the tenant, the key, and the fingerprint. With authorize, it first asks the service about the caller (authorize.go).
 //     A payment without a key gets an invented one, unless it can share the attempt of an equal request (keyless.go).
-//  3. round asks the route's breaker (breaker.go), takes a slot, and reserves the key (admission.go). Package
+//  3. round waits for the route's breaker (breaker.go), takes a slot, and reserves the key (admission.go). Package
 //     internal/admission decides whether a refused request waits for another round. If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
 //     also asks the service before a reservation counts (gap.go). If a token identifies the account,

@@ -107,6 +107,7 @@ type Gateway struct {
 	detector detector
 	gated    gatedKeeper // for the reserves of operations
 	bodies   bodyMemory
+	delayed  bodyMemory // the requests that a breaker delays, whose bodies also count in bodies
 	observer observer
 	counts   counts
 	sweeping sync.Once // starts the deletion of old blobs

@@ -57,6 +57,7 @@ type operation struct {
 	hadLabels       bool // an earlier attempt may have given the record labels, which the route can lack
 
 	circuit   *breaker.Attempt // nil without a breaker
+	delayed   bool             // the request has waited for the breaker
 	admitted  bool             // the operation counts toward max_concurrent
 	bodyBytes int64            // what the operation has added to Gateway.bodies
 

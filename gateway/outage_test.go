@@ -25,6 +25,7 @@ type outage struct {
 	accounts  int           // 0 means 100
 	lookup    bool
 	noBreaker bool
+	wait      Duration
 	retries   bool // a client retries after a 503, as Retry-After says
 
 	// serve returns how long the service takes, and its status. at is the time since the start.
@@ -69,7 +70,7 @@ func (c outage) run(t *testing.T) (d damage) {
 		go service.Serve(listener)
 		defer service.Close()
 
-		route, table := Route{Match: "POST /charge"}, newHookedKeeper()
+		route, table := Route{Match: "POST /charge", Wait: c.wait}, newHookedKeeper()
 		if c.lookup {
 			route.OnUnknown, route.Probe = "probe", "GET /charges?key={key}"
 		}
@@ -171,11 +172,11 @@ func TestOutage(t *testing.T) {
 		most     int // keys for an operator
 		quick    bool
 	}{
-		{"502", promptly, 1, 0, false, 30, true},
+		{"502", promptly, 1, 0, false, 40, true},
 		{"502 with a lookup", promptly, 1, 0, true, 0, true},
-		{"502 for one account", promptly, 1, 1, false, 30, false},
-		{"502 for two accounts", promptly, 1, 2, false, 30, false},
-		{"502 for three accounts", promptly, 1, 3, false, 30, false},
+		{"502 for one account", promptly, 1, 1, false, 40, false},
+		{"502 for two accounts", promptly, 1, 2, false, 40, false},
+		{"502 for three accounts", promptly, 1, 3, false, 40, false},
 		{"502 after a second", time.Second, 1, 0, false, 130, false},
 		{"half fails", promptly, 0.5, 0, false, 3100, false},
 		{"a hang", time.Hour, 1, 0, false, 1050, false},
@@ -186,8 +187,10 @@ func TestOutage(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			o := badMinute(c.after, c.share)
 			o.accounts, o.lookup = c.accounts, c.lookup
-			if d := o.run(t); d.forOperator > c.most || d.unknown < 10 || d.lastFailure >= serviceBack+10*time.Second {
-				t.Errorf("want at most %d keys for an operator, and no failure ten seconds after the outage", c.most)
+			for _, o.wait = range []Duration{"30s", "0s"} {
+				if d := o.run(t); d.forOperator > c.most || d.unknown < 10 || d.lastFailure >= serviceBack+10*time.Second {
+					t.Errorf("wait %s: want at most %d keys for an operator, and no failure ten seconds after the outage", o.wait, c.most)
+				}
 			}
 			o.noBreaker = true
 			if long && !c.lookup && o.run(t).forOperator < 2000 {
@@ -203,10 +206,13 @@ func TestOverloadedService(t *testing.T) {
 		rates = []int{6, 15, 30, 100}
 	}
 	for _, rate := range rates {
-		for _, variant := range []string{"plain", "lookup", "retries", "one account", "no breaker"} {
+		for _, variant := range []string{"plain", "no wait", "lookup", "retries", "one account", "no breaker"} {
 			t.Run(fmt.Sprint(rate, " per second, ", variant), func(t *testing.T) {
 				o := overload(rate)
 				o.lookup, o.retries, o.noBreaker = variant == "lookup", variant == "retries", variant == "no breaker"
+				if variant != "no wait" {
+					o.wait = "30s"
+				}
 				if variant == "one account" {
 					o.accounts = 1
 				}

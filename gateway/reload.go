@@ -76,6 +76,7 @@ func (g *Gateway) activate(cfg *activeConfig) {
 		cfg.limiters[p.Match] = l
 	}
 	g.bodies.setLimit(cfg.BodyMemory)
+	g.delayed.setLimit(cfg.BodyMemory / 2)
 	g.upstream.SetRoots(cfg.Roots)
 	g.followKeys(old, cfg, g.Report)
 	if old == nil {

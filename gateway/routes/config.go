@@ -109,8 +109,8 @@ type Route struct {
 	// How long after the retention a retry fails with `key_expired` instead of running again, up to 400 days.
 	// Default: `0s`.
 	Tombstone Duration `yaml:"tombstone"`
-	// How long a duplicate waits for the running request or its lookup, or a new key for its guard, up to 60 seconds. If it is not set,
-	// a browser that submits a [form](forms.md) waits 10 seconds. Default: `0s`.
+	// How long a duplicate waits for the running request or its lookup, or a new key for its guard or the circuit breaker, up to 60
+	// seconds. If it is not set, a browser that submits a [form](forms.md) waits 10 seconds. Default: `0s`.
 	Wait Duration `yaml:"wait"`
 	// What follows an [unknown outcome](lookups.md): `hold` keeps the key until an operator settles it, `lookup` asks your
 	// service, and `retry` lets a retry run the operation again. Default: `hold`.
@@ -163,7 +163,7 @@ type Route struct {
 	// Makes the route a [payment](#payments), so that the gateway asks your service about the order before each attempt.
 	// Default: none.
 	Pays *Pays `yaml:"pays"`
-	// Whether the [circuit breaker](gateway.md#when-your-service-fails) refuses new keys while your service fails. Default: on,
+	// Whether the [circuit breaker](gateway.md#when-your-service-fails) delays and refuses new keys while your service fails. Default: on,
 	// except with `account: single` or `on_unknown: retry`.
 	Breaker *bool `yaml:"breaker"`
 }

@@ -13,7 +13,7 @@ const maxBlockerPages = 10
 // lookUpBlockers looks up the operations that have caused a guard_outcome_unknown problem. first is false if the request
 // has just done the same.
 func (a *Admission) lookUpBlockers(refusal error, first bool) (Blockers, error) {
-	ctx, cancel := a.waitContext(a.RequestTimeout)
+	ctx, cancel := a.WaitContext(a.RequestTimeout)
 	defer cancel()
 	blockers, err := a.blockers(ctx, onced.StateUnknown)
 	changed := err == nil && first // If there are none, they have just been settled, or only a retry of their key can do that.

@@ -21,8 +21,8 @@ func (a *Admission) wait(next action, length, left time.Duration) bool {
 	return a.pause(left, length)
 }
 
-// waitContext returns a context that ends after d, when the client disconnects, or when a shutdown begins.
-func (a *Admission) waitContext(d time.Duration) (context.Context, context.CancelFunc) {
+// WaitContext returns a context that ends after d, when the client disconnects, or when a shutdown begins.
+func (a *Admission) WaitContext(d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(a.Client, d)
 	stop := context.AfterFunc(a.Closing, cancel)
 	return ctx, func() { stop(); cancel() }
@@ -35,7 +35,7 @@ func (a *Admission) StillWanted() bool {
 
 // pause waits for about d, but at most for left. It reports whether the request should try again.
 func (a *Admission) pause(left, d time.Duration) bool {
-	ctx, cancel := a.waitContext(min(left, d+rand.N(d/4)))
+	ctx, cancel := a.WaitContext(min(left, d+rand.N(d/4)))
 	defer cancel()
 	<-ctx.Done()
 	return a.StillWanted()
@@ -45,7 +45,7 @@ func (a *Admission) pause(left, d time.Duration) bool {
 // request should try again.
 func (a *Admission) awaitBlocker(left time.Duration) bool {
 	end := time.Now().Add(left)
-	ctx, cancel := a.waitContext(left + a.RequestTimeout)
+	ctx, cancel := a.WaitContext(left + a.RequestTimeout)
 	defer cancel()
 	running, err := a.blockers(ctx, onced.StateInProgress)
 	if err == nil && len(running) > 0 {

@@ -12,69 +12,104 @@ const (
 	// A route counts as quick for an hour after ten quick successes in a row.
 	quickRow = 10
 	quickFor = time.Hour
+
+	usualWait = 30 * time.Second // the wait that the manual recommends
 )
 
 // quickTime returns how long a quick attempt takes at most.
-func (a *Attempt) quickTime() time.Duration { return a.timeout / 4 }
+func (b *Breaker) quickTime() time.Duration { return b.timeout / 4 }
+
+// roundTime returns how long a service that has reached its limit gets no delayed attempt. A queue keeps the service busy in that
+// time. If the work itself is slow, the pause returns as a silence between two responses, which shows the difference.
+func (b *Breaker) roundTime() time.Duration { return min(b.timeout, usualWait) / 3 }
 
 // pace is how fast the service has been.
 type pace struct {
 	finished []time.Time // when the latest attempts ended
+	heardAt  time.Time   // the latest of them, apart from trials, which would interrupt each silence
 	quickRow int
 	quickAt  time.Time
-	// jump is by how much the first slow attempt after the quick ones was too slow. A queue grows little by little, so a jump
-	// shows that the work itself takes longer.
-	jump time.Duration
+	// excess is by how much the work itself is too slow to be quick. A queue of quick work delivers one response after the
+	// other, so only a response after a silence shows that.
+	excess time.Duration
 }
 
 // note counts an attempt for which the service has worked. That includes a slow 4xx, such as a declined card.
 func (p *pace) note(a *Attempt, result Result) {
-	now := time.Now()
-	isSlow := a.number != 0 && now.Sub(a.startedAt) > a.quickTime()
+	took := time.Since(a.startedAt)
+	quickTime := a.b.quickTime()
+	isSlow := took > quickTime
 	if result == Failed || (result == Neutral && !isSlow) {
 		return
 	}
-	p.finished = append(p.finished, now)
+	p.quickRow++
+	switch {
+	case isSlow:
+		p.quickRow = 0
+		if a.b.isSilent() {
+			p.excess = took - quickTime
+		}
+	case p.quickRow >= quickRow:
+		p.quickAt = time.Now()
+		p.excess = 0
+	}
+	if !a.isTrial {
+		p.heardAt = time.Now()
+	}
+	p.finished = append(p.finished, time.Now())
 	if len(p.finished) > maxFinished {
 		p.finished = p.finished[1:]
 	}
-	switch {
-	case !isSlow:
-		p.quickRow++
-	case p.quickRow >= quickRow:
-		p.quickRow, p.jump = 0, now.Sub(a.startedAt)-a.quickTime()
-	default:
-		p.quickRow = 0
-	}
-	if p.quickRow >= quickRow {
-		p.quickAt, p.jump = now, 0
-	}
 }
 
-// hasFinished reports whether the service has finished n attempts in the last period.
-func (p *pace) hasFinished(n int, period time.Duration) bool {
-	return n <= len(p.finished) && time.Since(p.finished[len(p.finished)-n]) < period
+// finishedIn returns how many attempts the service has finished in the last period.
+func (p *pace) finishedIn(period time.Duration) int {
+	earlier, _ := slices.BinarySearchFunc(p.finished, time.Now().Add(-period), time.Time.Compare)
+	return len(p.finished) - earlier
 }
 
-// isBehind reports whether next would probably wait in the service's queue until its timeout.
+func (b *Breaker) isSilent() bool { return time.Since(b.pace.heardAt) > b.quickTime() }
+
+// patience returns the age at which a running attempt is overdue.
+func (b *Breaker) patience() time.Duration {
+	if time.Since(b.pace.quickAt) >= quickFor { // On a slow route, a burst looks like a queue.
+		return b.timeout
+	}
+	patience := min(b.timeout, b.quickTime()+b.pace.excess*3/2)
+	if b.isSilent() {
+		// A silent service hangs, or works on a slow batch. A delayed request must be able to wait until that shows.
+		return max(patience, b.timeout-usualWait)
+	}
+	return patience
+}
+
+// backlog says who would probably wait in the service's queue until the timeout.
 //
 // Overdue attempts that no later one has overtaken show that there may be a queue. The service then gets only as many attempts as
 // it has just finished in a little less than a timeout. Unlike a full stop, this keeps the service busy, and has no end at which
 // all retries get through at once.
-func (b *Breaker) isBehind(next *Attempt) bool {
-	patience := next.timeout // On a slow route, a burst looks like a queue.
-	if time.Since(b.pace.quickAt) < quickFor {
-		patience = min(patience, next.quickTime()+b.pace.jump*3/2)
+type backlog struct {
+	accounts []string // nil without a backlog
+	room     int      // for further attempts of these accounts
+}
+
+func (l backlog) affects(account string) bool {
+	return slices.Contains(l.accounts, everyone) || slices.Contains(l.accounts, account)
+}
+
+func (b *Breaker) backlog() backlog {
+	if len(b.open) < minBacklog {
+		return backlog{}
 	}
-	due := time.Now().Add(-patience)
-	if len(b.open) < minBacklog || b.open[0].startedAt.After(due) {
-		return false
+	due := time.Now().Add(-b.patience())
+	if b.open[0].startedAt.After(due) {
+		return backlog{}
 	}
 	running := slices.DeleteFunc(slices.Clone(b.open), func(a *Attempt) bool { return a.ended })
-	if len(running) < minBacklog || b.pace.hasFinished(len(running), next.timeout*85/100) {
-		return false
+	if len(running) < minBacklog {
+		return backlog{}
 	}
+	room := b.pace.finishedIn(b.timeout*85/100) + 1 - len(running)
 	overdue := slices.DeleteFunc(running, func(a *Attempt) bool { return a.startedAt.After(due) })
-	accounts := affected(overdue)
-	return slices.Contains(accounts, everyone) || slices.Contains(accounts, next.account)
+	return backlog{accounts: affected(overdue), room: room}
 }

@@ -1,13 +1,14 @@
-// Package breaker is the circuit breaker of one route in one gateway. It says when a new operation would probably end with an
+// Package breaker is the circuit breaker of one route in one gateway. It stops a new operation that would probably end with an
 // unknown outcome, which is so in two cases:
 //
 //   - The service fails: ten attempts that started in a row have ended unknown (failing.go).
 //   - The service is behind: it has more attempts than it can finish within the route's timeout (backlog.go).
 //
-// Unless those attempts belong to three or more accounts, only their own accounts are stopped. A single trial passes every few
-// seconds, even while others hang. A success outweighs all attempts that started before it.
+// Unless those attempts belong to three or more accounts, only their own accounts are stopped. Failures also stop only the
+// endpoint that they share (endpoint.go). A stopped attempt waits for its turn (delay.go). Single trials pass meanwhile, even while
+// others hang (trials.go). A success outweighs all attempts that started before it.
 //
-// A breaker knows nothing of keys, so a mistake here can only refuse a request, or fail to.
+// A breaker knows nothing of keys, so a mistake here can only delay or refuse a request, or fail to.
 package breaker
 
 import (
@@ -17,11 +18,6 @@ import (
 )
 
 const (
-	// TrialPause is the time between two trials.
-	TrialPause = 5 * time.Second
-	// ownTrialPause applies to accounts that have just tried, so that those that always fail cannot take all trials.
-	ownTrialPause = 8 * time.Second
-
 	manyAccounts = 3 // whose trouble stops everyone
 	ownTrouble   = 3 // attempts, with which an account is more than a bystander
 )
@@ -42,93 +38,82 @@ const (
 // Breaker is safe for concurrent use. The zero value stops nothing.
 type Breaker struct {
 	mu      sync.Mutex
-	started uint64     // the number of attempts
-	open    []*Attempt // that run or have failed, and started after all that have succeeded; oldest first
+	timeout time.Duration // of the route
+	arrived int           // the number of attempts
+	started uint64        // the number of those that have started
+	open    []*Attempt    // that run or have failed, and started after all that have succeeded; oldest first
 	stops   stops
 	pace    pace
 	trials  trials // of the accounts that have no stop of their own
-}
-
-// trials spaces out the trials of a stop.
-type trials struct {
-	last *Attempt // or the failure that began the stop; nil if a trial is due
-	at   time.Time
-}
-
-// trialsOf returns the trials for which an account competes.
-func (b *Breaker) trialsOf(account string) *trials {
-	if account != everyone && b.stops.has(account) {
-		return &b.stops[account].trials
-	}
-	return &b.trials
+	queue   queue
 }
 
 // Attempt is a request that may go to the service. A nil Attempt is never stopped, and its Start and End do nothing.
 type Attempt struct {
 	b       *Breaker
 	account string
-	timeout time.Duration
+	target  endpoint
+	arrival int // in the order of the arrivals
 
 	// The mutex of b protects the other fields.
 	number    uint64 // in the order of the starts; 0 before Start
 	startedAt time.Time
+	isTrial   bool
 	ended     bool
 }
 
-// Attempt returns an attempt that has not started. timeout is that of the route. The caller must call End.
-func (b *Breaker) Attempt(account string, timeout time.Duration) *Attempt {
-	return &Attempt{b: b, account: account, timeout: timeout}
+// Attempt returns an attempt that has not started. target is the request's method, path, and query, separated by slashes.
+// timeout is that of the route. The caller must call End.
+func (b *Breaker) Attempt(account, target string, timeout time.Duration) *Attempt {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.timeout = timeout
+	b.arrived++
+	return &Attempt{b: b, account: account, target: endpointOf(target), arrival: b.arrived}
 }
 
-// Stopped returns why a new key should not start, or "".
+// Stopped returns why a new key should not start at once, or "".
 func (a *Attempt) Stopped() string {
 	if a == nil {
 		return ""
 	}
-	b := a.b
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	a.b.mu.Lock()
+	defer a.b.mu.Unlock()
+	late := a.b.backlog()
+	return a.cause(late, a.b.queue.roomFor(late))
+}
+
+// cause returns why the attempt is stopped, or "". room is how many more attempts a service with a backlog may get.
+func (a *Attempt) cause(late backlog, room int) string {
 	switch {
-	case b.stops.has(everyone):
+	case a.b.stops.covers(everyone, a.target):
 		return "keeps failing"
-	case b.stops.has(a.account):
+	case a.b.stops.covers(a.account, a.target):
 		return "keeps failing for this account"
-	case b.isBehind(a):
+	case room <= 0 && late.affects(a.account):
 		return "is too far behind"
 	}
 	return ""
 }
 
-// TakeTrial reports whether a stopped attempt may start anyway, to find out whether the service is back.
-func (a *Attempt) TakeTrial() bool {
-	b := a.b
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	t := b.trialsOf(a.account)
-	if t.last != nil {
-		pause := TrialPause
-		hasFailed := func(other *Attempt) bool { return other.ended && other.account == a.account }
-		if t.last.account == a.account || slices.ContainsFunc(b.open, hasFailed) {
-			pause = ownTrialPause
-		}
-		if time.Since(t.at) < pause {
-			return false
-		}
-	}
-	*t = trials{a, time.Now()}
-	return true
-}
-
-// Start notes that the request goes to the service.
+// Start notes that the request goes to the service. Only the first call counts.
 func (a *Attempt) Start() {
 	if a == nil {
 		return
 	}
+	a.b.mu.Lock()
+	defer a.b.mu.Unlock()
+	a.start()
+}
+
+func (a *Attempt) start() {
+	if a.number != 0 {
+		return
+	}
 	b := a.b
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	b.started++
-	a.number, a.startedAt = b.started, time.Now()
+	a.number = b.started
+	a.startedAt = time.Now()
 	b.open = append(b.open, a)
 }
 
@@ -140,19 +125,16 @@ func (a *Attempt) End(result Result) {
 	b := a.b
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if a.ended {
+	if a.ended || a.number == 0 {
 		return
 	}
 	a.ended = true
-	if a.number == 0 {
-		result = Neutral
-	}
-	if t := b.trialsOf(a.account); t.last == a && result != Failed { // It has blocked no key, so the next one need not wait.
-		t.last = nil
+	if result != Failed {
+		b.trialsOf(a.account).undo(a)
 	}
 	b.pace.note(a, result)
-	if result == Failed && b.stops.has(a.account) {
-		b.stops[a.account].until = time.Now().Add(maxStop)
+	if result == Failed && b.stops.covers(a.account, a.target) {
+		b.stops[a.account].extend(a)
 		result = Neutral // It says nothing about other accounts.
 	}
 	switch i := slices.Index(b.open, a); {

@@ -1,6 +1,8 @@
 package breaker
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,7 +12,7 @@ import (
 )
 
 // play runs a script and returns which of the accounts a, b, c, and z are stopped. A word is a pause such as 5s, or an attempt:
-// its account, and + for a success, - for a failure, 0 for a neutral end, or ~ if it keeps running. ! lets the oldest running
+// its account, and + for a success, - for a failure, 0 for a neutral end, or ~ if it keeps running. Its target can follow. ! lets the oldest running
 // attempt succeed, and ? gives it a neutral end.
 func play(b *Breaker, script string) (stopped string) {
 	var running []*Attempt
@@ -24,7 +26,7 @@ func play(b *Breaker, script string) (stopped string) {
 			running = running[1:]
 			continue
 		}
-		a := b.Attempt(word[:1], 40*time.Second)
+		a := b.Attempt(word[:1], cmp.Or(word[2:], "pay"), 40*time.Second)
 		a.Start()
 		if word[1] == '~' {
 			running = append(running, a)
@@ -33,7 +35,7 @@ func play(b *Breaker, script string) (stopped string) {
 		}
 	}
 	for _, account := range []string{"a", "b", "c", "z"} {
-		if b.Attempt(account, 40*time.Second).Stopped() != "" {
+		if b.Attempt(account, "pay", 40*time.Second).Stopped() != "" {
 			stopped += account
 		}
 	}
@@ -64,6 +66,14 @@ func TestWhoIsStopped(t *testing.T) {
 		{"its failed trials", times(10, "a-") + "9m a- 9m", "a"},
 		{"its own success", times(10, "a-") + "a+", ""},
 
+		{"another endpoint", times(4, "a-refund b-refund c-refund"), ""},
+		{"and then this one", times(4, "a-refund b-refund c-refund") + "z-", "abcz"},
+		{"and the other one again", times(4, "a-refund b-refund c-refund") + "z-" + times(20, "a-refund"), "abcz"},
+		{"another endpoint of one account", times(10, "a-refund"), ""},
+		{"and then its own", times(10, "a-refund") + times(10, "a-") + times(20, "a-refund"), "a"},
+		{"one error beside a broken endpoint", times(4, "a-refund b-refund c-refund") + "z+ z-", ""},
+		{"the success of another endpoint", times(10, "a-") + "a+refund", "a"},
+
 		{"a backlog", quick + thirty + "10s", "abcz"},
 		{"a young backlog", quick + thirty + "9s", ""},
 		{"a small backlog", quick + times(3, "a~ b~ c~") + "35s", ""},
@@ -71,7 +81,7 @@ func TestWhoIsStopped(t *testing.T) {
 		{"and a queue as well", quick + thirty + "20s ! 5s", "abcz"},
 		{"a backlog that was overtaken", quick + thirty + "10s z+", ""},
 		{"a backlog that the service can finish", times(3, quick) + thirty + "33s", ""},
-		{"but has not", times(3, quick) + thirty + "34s", "abcz"},
+		{"but has not", times(3, quick) + thirty + "35s", "abcz"},
 		{"slow declines", quick + thirty + thirty + "11s" + times(30, "?") + "2s", ""},
 		{"quick declines", quick + thirty + "11s" + times(30, "a0"), "abcz"},
 		{"the backlog of one account", quick + times(30, "a~") + "b~ 10s c~", "a"},
@@ -87,21 +97,43 @@ func TestWhoIsStopped(t *testing.T) {
 	}
 }
 
+// try returns an attempt that has started without waiting, or nil.
+func try(b *Breaker, account string) *Attempt {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	a := b.Attempt(account, "pay", time.Minute)
+	if !a.Await(ctx, func() bool { return true }) {
+		return nil
+	}
+	return a
+}
+
+func TestTrialsBeginAtOnceAndBecomeRarer(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var b Breaker
+		play(&b, times(10, "a-"))
+		var trials []int
+		for tenth := range 300 {
+			if a := try(&b, "a"); a != nil {
+				a.End(Failed)
+				trials = append(trials, tenth)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if got := fmt.Sprint(trials); got != "[0 3 10 31 94 175 256]" {
+			t.Errorf("the trials are at %s tenths of a second", got)
+		}
+	})
+}
+
 func TestAFailingAccountCannotTakeAllTrials(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var b Breaker
-		play(&b, times(3, "a- b- c-")+"a-")
-		var trials []string
-		for second := range 20 {
-			for _, account := range []string{"a", "b", "c", "z"} {
-				if b.Attempt(account, time.Minute).TakeTrial() {
-					trials = append(trials, fmt.Sprint(account, second))
-				}
-			}
-			time.Sleep(time.Second)
-		}
-		if got := fmt.Sprint(trials); got != "[z5 a13 z18]" {
-			t.Errorf("the trials are %s", got)
+		play(&b, times(3, "a- b- c-")+"a- 1m")
+		try(&b, "a").End(Failed)
+		time.Sleep(7 * time.Second)
+		if try(&b, "a") != nil || try(&b, "b") != nil || try(&b, "z") == nil {
+			t.Error("the trial did not go to the account without failures")
 		}
 	})
 }
@@ -121,7 +153,7 @@ func TestStoppedAccountsHaveTheirOwnTrials(t *testing.T) {
 		var b Breaker
 		play(&b, times(5, "a- b-")+times(4, "x- y- z-")+"8s")
 		for _, account := range []string{"a", "b", "c"} {
-			if !b.Attempt(account, time.Minute).TakeTrial() || b.Attempt(account, time.Minute).TakeTrial() {
+			if try(&b, account) == nil || try(&b, account) != nil {
 				t.Errorf("the account %s does not get exactly one trial", account)
 			}
 		}

@@ -18,24 +18,42 @@ const (
 type stops map[string]*stop
 
 type stop struct {
-	after  uint64 // the number of the attempt after which one must succeed
-	until  time.Time
-	trials trials
+	after    uint64 // the number of the attempt after which one must succeed
+	until    time.Time
+	trials   trials
+	endpoint endpoint   // that all failures share
+	failures []*Attempt // the latest ones
+}
+
+func newStop(e endpoint) *stop {
+	return &stop{until: time.Now().Add(maxStop), trials: trials{since: time.Now()}, endpoint: slices.Clone(e)}
+}
+
+// extend notes another failure.
+func (s *stop) extend(failure *Attempt) {
+	s.until = time.Now().Add(maxStop)
+	s.endpoint.widen(failure.target)
+	s.failures = latest(append(s.failures, failure))
 }
 
 func (s stops) has(account string) bool {
 	return s[account] != nil && time.Now().Before(s[account].until)
 }
 
+func (s stops) covers(account string, target endpoint) bool {
+	return s.has(account) && s[account].endpoint.contains(target)
+}
+
 // endsWith reports whether a success disproves the stop of an account.
 func (s stops) endsWith(account string, success *Attempt) bool {
-	return s.has(account) && success.number > s[account].after
+	return s.covers(account, success.target) && success.number > s[account].after
 }
 
 // lift ends the stops that a success disproves. Accounts with many failures among the earlier attempts may have caused the stop of
 // everyone, and would do so again. So each needs a success of its own, for which a trial is due.
 func (s stops) lift(success *Attempt, earlier []*Attempt) {
 	if s.endsWith(everyone, success) {
+		shared := s[everyone].endpoint
 		delete(s, everyone)
 		failures := map[string]int{}
 		for _, a := range earlier {
@@ -43,7 +61,7 @@ func (s stops) lift(success *Attempt, earlier []*Attempt) {
 				failures[a.account]++
 			}
 			if failures[a.account] == ownTrouble {
-				s[a.account] = &stop{until: time.Now().Add(maxStop)}
+				s[a.account] = newStop(shared)
 			}
 		}
 	}
@@ -70,12 +88,15 @@ func (b *Breaker) noteFailure(i int) {
 	maps.DeleteFunc(b.stops, func(account string, _ *stop) bool { return !b.stops.has(account) })
 	row := b.open[end-maxFailures : end]
 	for _, account := range affected(row) {
-		isNew := !b.stops.has(account)
-		b.stops[account] = &stop{after: row[0].number, until: time.Now().Add(maxStop)}
-		if isNew {
-			*b.trialsOf(account) = trials{b.open[i], time.Now()}
+		if !b.stops.has(account) {
+			b.stops[account] = newStop(row[0].target)
+			*b.trialsOf(account) = b.stops[account].trials
+		}
+		b.stops[account].after = row[0].number
+		for _, failure := range row {
+			b.stops[account].extend(failure)
 		}
 	}
 	b.open = slices.Delete(b.open, first, end-maxFailures) // Otherwise, it would grow as long as the service fails.
-	b.open = slices.DeleteFunc(b.open, func(a *Attempt) bool { return a.ended && b.stops.has(a.account) })
+	b.open = slices.DeleteFunc(b.open, func(a *Attempt) bool { return a.ended && b.stops.covers(a.account, a.target) })
 }

@@ -1,0 +1,70 @@
+package breaker
+
+import "time"
+
+// The pause after a trial is as long as the trouble had lasted, within these limits. A request that is like those that have
+// failed waits up to twice as long, so that a broken endpoint or a failing account cannot take all trials.
+const (
+	minPause = 100 * time.Millisecond
+	maxPause = 4 * time.Second
+)
+
+// trials spaces out the attempts that start despite a stop, to find out whether the service is back. The first one is due at once.
+type trials struct {
+	since      time.Time // when the stop began; zero for a backlog, whose trials are rare from the start
+	last       *Attempt
+	at, before time.Time // of the last trial, and of the one before it
+}
+
+// trialsOf returns the trials for which an account competes.
+func (b *Breaker) trialsOf(account string) *trials {
+	if account != everyone && b.stops.has(account) {
+		return &b.stops[account].trials
+	}
+	return &b.trials
+}
+
+// isDue reports whether a request with this likeness may be the next trial.
+func (t *trials) isDue(likeness float64) bool {
+	pause := min(max(t.at.Sub(t.since), minPause), maxPause)
+	return time.Since(t.at).Seconds() >= pause.Seconds()*(1+likeness)
+}
+
+func (t *trials) take(a *Attempt) {
+	a.isTrial = true
+	t.last = a
+	t.before = t.at
+	t.at = time.Now()
+}
+
+// undo forgets a trial that has blocked no key, so that the next one need not wait for it.
+func (t *trials) undo(a *Attempt) {
+	if t.last == a {
+		t.at = t.before
+	}
+}
+
+// suspects returns the latest attempts that have failed or hang, among those that stop an account.
+func (b *Breaker) suspects(account string) []*Attempt {
+	if b.stops.has(account) {
+		return b.stops[account].failures
+	}
+	return latest(b.open)
+}
+
+func latest(attempts []*Attempt) []*Attempt { return attempts[max(len(attempts)-maxFailures, 0):] }
+
+// likeness returns how much a request resembles the suspects, from 0 to about 1. Its account and its target count half each.
+// Among equals, the one that arrived farthest from them is the least alike, because the bad rows of a job are often neighbors.
+func (a *Attempt) likeness() float64 {
+	suspects := a.b.suspects(a.account)
+	var own, target, nearness float64
+	for _, s := range suspects {
+		if s.account == a.account {
+			own++
+		}
+		target += a.target.overlap(s.target) / float64(len(suspects))
+		nearness += 0.001 / float64(1+max(s.arrival-a.arrival, a.arrival-s.arrival))
+	}
+	return (min(own/ownTrouble, 1)+target)/2 + nearness
+}
