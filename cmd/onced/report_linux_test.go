@@ -2,12 +2,15 @@ package main
 
 import (
 	"fmt"
+	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 // awaitReportEnd returns a time by which attempts with a timeout of a millisecond have ended. It also waits for the
@@ -32,11 +35,19 @@ func TestReportSettlesAnIncident(t *testing.T) {
 	g.exports = "export " + strings.Join(o.env(), " ")
 	report := "\ufeffPayments\n\n" + g.find(g.blocks("csv"), "Charge")
 	report = strings.ReplaceAll(report, "order-", "t0:order-") + "ch_9,t0:order-9,pending\n"
+	succeed := func(key string) {
+		r := onced.ReserveRequest{ID: onced.ID{Tenant: "t0", Key: onced.Key(key)}, Fingerprint: "f", Route: "POST /charge"}
+		ordersAt(t, o.node.api, o.token).finish(r, http.StatusCreated)
+		report += fmt.Sprintf("ch_%s,t0:%[1]s,paid\n", key)
+	}
+	succeed("before")
 	for i := range 11 {
 		o.leaveUnknown(t, fmt.Sprint("t", i), "", "POST /charge", 100)
 		report += fmt.Sprintf("ch_t%d,t%[1]d:order-1,paid\n", i)
 	}
-	command := strings.NewReplacer("2027-01-31 15:00", "2020-01-31 15:00", "2027-01-31 17:00 UTC", awaitReportEnd(t),
+	end := awaitReportEnd(t)
+	succeed("after")
+	command := strings.NewReplacer("2027-01-31 15:00", "2020-01-31 15:00", "2027-01-31 17:00 UTC", end,
 		"{key}", "{tenant}:{key}").Replace(g.command("onced keys resolve --report")) + " --older-than 1ms --yes "
 	g.write(1, g.dir+"/charges.csv", strings.ReplaceAll(report+"Total,14\n", ",", ";"))
 	for _, run := range []struct {
@@ -68,6 +79,11 @@ func TestReportSettlesOrders(t *testing.T) {
 	t.Parallel()
 	o := ordersAt(t, startNode(t, nil).api, "")
 	var report string
+	succeed := func(order string) {
+		o.finish(o.answered(paying("acme", "click-"+order, order), onced.OrderUnpaid), http.StatusSeeOther)
+		report += fmt.Sprintf(`{"amount":1,"paid":true,"metadata":{"order":%q}}`+"\n", order)
+	}
+	succeed("before")
 	for i := range 200 {
 		r := paying("acme", fmt.Sprint("click-", i), fmt.Sprint("A-", i))
 		r.Timeout = time.Millisecond
@@ -77,6 +93,7 @@ func TestReportSettlesOrders(t *testing.T) {
 		}
 	}
 	end, list := awaitReportEnd(t), t.TempDir()+"/keys.json"
+	succeed("after")
 	out := o.run("keys", "resolve", "--tenant=acme", "--report", writeFile(t, report), "--by=metadata.order={order}",
 		"--succeeded=paid=true", "--outcome=completed", "--reason=r", "--status=201", `--body={"amount":{amount}}`,
 		"--header=Content-Type: application/json", "--covers=2020-01-31 00:00Z,"+end, "--remaining", list, "--yes")
@@ -87,4 +104,56 @@ func TestReportSettlesOrders(t *testing.T) {
 	wantText(t, o.run("keys", "get", "A-190", "--tenant=acme"), `{"amount":190}`)
 	o.want(onced.CodeGuardDone, o.answered(paying("acme", "again", "A-190"), onced.OrderUnpaid))
 	o.want("", o.answered(paying("acme", "first", "A-191"), onced.OrderUnpaid))
+}
+
+// TestReportWithoutEvidence follows the advice of the command for a report that has a foreign charge, and lacks its oldest
+// row. The keys are those of a middleware without a lookup, whose successes are redirects.
+func TestReportWithoutEvidence(t *testing.T) {
+	t.Parallel()
+	g, o := newGuide(t), newOperator(t)
+	g.exports = "export ONCED_TOKEN=" + o.token
+	const tenant = "ann@shop"
+	finish := func(key onced.Key, status int) {
+		r := onced.ReserveRequest{ID: onced.ID{Tenant: tenant, Key: key}, Fingerprint: "f", Route: "POST /charge", Timeout: 10 * time.Minute}
+		ordersAt(t, o.node.api, o.token).finish(r, status)
+	}
+	finish("before", http.StatusSeeOther)
+	finish("charged", 0)
+	finish("lost", 0)
+	end := awaitReportEnd(t)
+	finish("after", http.StatusSeeOther)
+	g.write(1, g.dir+"/charges.csv", "Charge,Reference,Status\nch_1,charged,paid\nch_2,,paid\nch_3,after,paid\n")
+	command := strings.NewReplacer("2027-01-31 15:00", "2020-01-31 15:00", "2027-01-31 17:00 UTC", end,
+		"--all-tenants", "--tenant "+tenant, "keys.json", cli.ShellQuote("it's $(touch pasted); `false`")).
+		Replace(g.command("onced keys resolve --report")) + " --yes --nodes " + o.node.api
+	list := g.dir + "/it's $(touch pasted); `false`"
+	var out string
+	for _, run := range []struct {
+		flags, want string
+		hasCommand  bool
+	}{
+		{" --older-than 1ms --force", `line 3 matches no key: Charge="ch_2" Reference=""`, false},
+		{" --unmatched=1 --older-than 1ms --dry-run", "1  successful keys have no row", false},
+		{" --unmatched=1 --older-than 1ms --force", "1 settled", true},
+		{" --unmatched=1", "1  keys stay unknown, because they have no time limit", false},
+		{" --unmatched=1 --older-than 1ms --token " + o.token, "the report seems incomplete", true},
+	} {
+		out, _ = g.shell(1, command+run.flags)
+		_, err := os.Stat(list + ".unproven")
+		if !strings.Contains(out, run.want) || strings.Contains(out, "--from=") != run.hasCommand || (err == nil) != run.hasCommand {
+			t.Fatalf("%+v: %v\n%s", run, err, out)
+		}
+	}
+	wantText(t, o.run(t, "keys", "resolve", "--from", list, "--outcome=released", "--reason=r", "--yes"), "No unknown keys match")
+	wantText(t, o.run(t, "keys", "get", "--tenant", tenant, "lost"), "make sure that no process is still running")
+
+	printed := regexp.MustCompile(`onced keys resolve --from.*`).FindString(out)
+	if strings.Contains(printed, o.token) || strings.Contains(printed, "--yes") {
+		t.Errorf("the command has the token, or does not ask: %s", printed)
+	}
+	out, err := g.shell(1, printed+" --yes")
+	if _, pasted := os.Stat(g.dir + "/pasted"); err != nil || pasted == nil || !strings.Contains(out, "1 settled") {
+		t.Fatalf("%s: %v\n%s", printed, err, out)
+	}
+	wantText(t, o.run(t, "keys", "get", "--tenant", tenant, "charged"), "ch_1")
 }

@@ -162,7 +162,7 @@ func nextStep(r onced.Record, now time.Time) string {
 		return "wait a few minutes if the route has a lookup; otherwise, " + settle
 	case r.Lookup != nil && r.Lookup.Name != "" && (r.GapQuietAt == 0 || r.Lookup.ByAccount) && !onced.StaysUnknown(r.UnknownSince(), now):
 		return "wait a few minutes for the service's lookup; if that does not settle it, " + settle
-	case r.Timeout == 0: // the holder did not say how long the operation can take
+	case !hasTimeLimit(r):
 		return "make sure that no process is still running the operation, then " + settle
 	}
 	return settle

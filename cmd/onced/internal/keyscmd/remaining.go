@@ -2,12 +2,14 @@ package keyscmd
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
@@ -19,98 +21,83 @@ import (
 // This file lists the keys that did not run according to a report. The operator will release them, so any doubt keeps a
 // key off the list. The list has their fencing tokens, so it does not affect a later attempt.
 
-// remainingKeys returns the records for --remaining. problems is the number of unmatched and ambiguous rows.
-func (p *report) remainingKeys(k onced.Keeper, problems int) (remaining []onced.Record, _ error) {
-	if p.Remaining == "" {
-		return nil, nil
+// unprovenSuffix is added to --remaining for the list of the keys that only the operator's word can release.
+const unprovenSuffix = ".unproven"
+
+// findRemaining sorts the selected keys that no row completes. Those that the report should cover go to p.remaining if
+// it has the evidence, and otherwise to p.unproven.
+func (p *report) findRemaining(k onced.Keeper) error {
+	switch {
+	case p.Remaining == "":
+		return nil
+	case p.ambiguous > 0:
+		return fmt.Errorf("ambiguous rows: %d", p.ambiguous)
+	case p.unmatched > p.Unmatched:
+		return fmt.Errorf("unmatched rows: %d; check --by, or add --unmatched=%[1]d if none of the rows above "+
+			"can belong to an unknown key", p.unmatched)
 	}
-	if problems > 0 {
-		return nil, fmt.Errorf("unmatched or ambiguous rows: %d", problems)
-	}
-	if err := p.checkComplete(k); err != nil {
-		return nil, err
+	proof, err := p.findEvidence(k)
+	if err != nil {
+		return err
 	}
 	isNarrowed := p.Scope != nil || p.Prefix != "" || p.Step != ""
 	for _, r := range p.selected {
 		if routeOf(r) != routeOf(p.selected[0]) {
-			return nil, errors.New("the keys have several routes; select the report's with --route")
+			return errors.New("the keys have several routes; select the report's with --route")
 		}
 		if routeOf(r) == "" && !isNarrowed {
-			return nil, errors.New("the keys have no route; select the report's with --scope or --prefix")
+			return errors.New("the keys have no route; select the report's with --scope or --prefix")
 		}
 		if p.responses[r.ID] != nil {
 			continue
 		}
 		if doubt := p.doubt(r); doubt != "" {
 			p.counts["keys stay unknown, because "+doubt]++
-			continue
-		}
-		remaining = append(remaining, r)
-		if r.CreatedAt > p.newest {
-			p.counts["warning: remaining keys are newer than all rows; check that the report is not cut off"]++
+		} else if doubt := proof.doubt(r.CreatedAt, p.lastRun(r)); doubt != "" {
+			p.counts["keys stay unproven, because "+doubt]++
+			p.unproven = append(p.unproven, r)
+		} else {
+			p.remaining = append(p.remaining, r)
 		}
 	}
 	p.counts[fmt.Sprintf("keys go to %s; they did not run if the report has every operation from %s to %s",
-		p.Remaining, p.start.Time().Format(time.RFC3339), p.end.Time().Format(time.RFC3339))] = len(remaining)
-	return remaining, nil
+		p.Remaining, p.start.Time().Format(time.RFC3339), p.end.Time().Format(time.RFC3339))] = len(p.remaining)
+	return nil
 }
 
-// mustList reports whether the report must have a row for a record if its response is a success.
-func (p *report) mustList(r onced.Record) bool {
-	if len(p.selected) == 0 || r.State != onced.StateCompleted || r.Declined || incident.MayBeOlder(r) {
-		return false
-	}
-	isCovered := p.start <= r.CreatedAt && r.CompletedAt <= p.end
-	sameTenant := p.AllTenants || r.Tenant == p.selected[0].Tenant
-	return isCovered && sameTenant && routeOf(r) == routeOf(p.selected[0]) && p.selectsName(r)
-}
-
-// checkComplete returns an error if the report lacks a success that onced has seen. It then probably lacks others too, because it
-// is filtered, cut off, or outdated, or because its statuses were mixed up.
-func (p *report) checkComplete(k onced.Keeper) error {
-	var missing []onced.ID
-	for _, id := range p.unlisted {
-		r, err := k.Get(p.app.Ctx, onced.GetRequest{ID: id})
-		if err != nil && onced.CodeOf(err) != onced.CodeKeyNotFound {
-			return err
-		}
-		if r.Response != nil && r.Response.Status/100 == 2 {
-			missing = append(missing, id)
-		}
-	}
-	if len(missing) == 0 {
-		return nil
-	}
-	if p.Force {
-		p.counts["warning: successful keys have no row"] = len(missing)
-		return nil
-	}
-	return fmt.Errorf("the report seems incomplete; successful keys without a row: %d (see %s); "+
-		"check the export and --failed, or add --force if none of them has a charge", len(missing), keyCommand("get", missing[0], ""))
-}
-
-// doubt returns why an operation may have happened although no row completes it, or "".
+// doubt returns why an operation may have happened even if the report is as complete as --covers says, or "".
 func (p *report) doubt(r onced.Record) string {
-	limit := protect.MayRunUntil(r)
 	operation := r.ID
 	if r.Step != nil {
 		operation.Scope, operation.Key = r.Step.Scope, r.Step.Key
 	}
 	switch {
 	case p.named[r.ID], p.named[operation]:
-		return "their rows have another status; repeat this with a later report"
+		return "their rows have another status; use a later report, with one row for each payment"
 	case p.ids(r, onced.LabelValue) == nil:
 		return "they lack a label of --by"
-	case !p.routes[r.Service+r.Route]:
+	case len(p.routes) > 0 && !p.routes[r.Service+r.Route]: // After the retention, no row may have a key.
 		return "no successful row belongs to their route"
 	case r.CreatedAt < p.start, incident.MayBeOlder(r):
 		return "they may have run before the report begins"
-	case limit == 0 && p.OlderThan <= 0:
-		return "they have no time limit; set --older-than to how long they can run"
-	case cmp.Or(limit, r.UnknownSince().Add(p.OlderThan)) > p.end:
+	case !hasTimeLimit(r) && p.OlderThan <= 0:
+		return "they have no time limit; set --older-than to how late a charge can arrive"
+	case p.lastRun(r) > p.end:
 		return "they may have run after the report ends"
 	}
 	return ""
+}
+
+// hasTimeLimit reports whether someone has promised that an unknown operation has no effect after protect.MayRunUntil.
+// Without a gateway, a lookup, or an order, a timeout only limits the handler, whose provider can still charge.
+func hasTimeLimit(r onced.Record) bool {
+	isPromised := r.Service != "" || r.ProbeAfter > 0 || r.Lookup != nil || r.Subject.HasOrder()
+	return isPromised && protect.MayRunUntil(r) != 0
+}
+
+// lastRun returns the latest time at which an unknown operation can have had an effect.
+func (p *report) lastRun(r onced.Record) onced.Instant {
+	return max(protect.MayRunUntil(r), r.UnknownSince().Add(p.OlderThan))
 }
 
 // readPeriod reads the times of --covers. It takes no durations, which would move when the command is repeated.
@@ -136,17 +123,44 @@ func (p *report) readPeriod() error {
 }
 
 // removeOldList makes sure that a run that fails leaves no earlier list to release. It removes no other kind of file.
-func (c *keysResolve) removeOldList() error {
-	info, err := os.Lstat(c.Remaining)
-	if err != nil || c.DryRun {
+func removeOldList(path string) error {
+	info, err := os.Lstat(path)
+	if err != nil {
 		return nil
 	}
 	if info.Mode().IsRegular() {
-		if _, err := readList(strings.NewReader(""), c.Remaining); err == nil || info.Size() == 0 {
-			return os.Remove(c.Remaining)
+		if _, err := readList(strings.NewReader(""), path); err == nil || info.Size() == 0 {
+			return os.Remove(path)
 		}
 	}
-	return cli.Refuse(fmt.Errorf("--remaining: %s exists, and is not a list of keys", c.Remaining))
+	return cli.Refuse(fmt.Errorf("--remaining: %s exists, and is not a list of keys", path))
+}
+
+// writeLists writes the remaining and the unproven keys, and prints the command that releases the latter.
+func (p *report) writeLists() error {
+	if err := writeList(p.Remaining, p.remaining); err != nil || len(p.unproven) == 0 {
+		return err
+	}
+	path := p.Remaining + unprovenSuffix
+	if err := writeList(path, p.unproven); err != nil {
+		return err
+	}
+	fmt.Fprintf(p.app.Stderr, "\nThe unproven keys may have been charged. Repeat this command with a complete report of a longer time.\n"+
+		"Or, if you have made sure at the provider that none was charged, release them:\n"+
+		"  onced keys resolve --from=%s --outcome=released --reason='checked at the provider'%s\n",
+		cli.ShellQuote(path), p.sameCluster)
+	return nil
+}
+
+// sameClusterFlags returns the flags of a command that another one needs to reach the same keys, except for the secret.
+func sameClusterFlags(parsed *kong.Context) (flags string) {
+	names := []string{"nodes", "cluster-id", "ca", "tenant", "all-tenants"}
+	for _, f := range parsed.Flags() {
+		if slices.Contains(names, f.Name) && cli.OnCommandLine(parsed, f.Name) {
+			flags += " " + flagWords(f.Name, f.Target)[0]
+		}
+	}
+	return flags
 }
 
 // writeList writes a file for --from, which refuses one that is cut off.

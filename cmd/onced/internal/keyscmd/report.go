@@ -14,7 +14,7 @@ import (
 )
 
 // This file runs onced keys resolve --report. It reads the rows (reportrows.go), finds their records (reportmatch.go),
-// completes those, and lists the keys that did not run (remaining.go). It never releases a key.
+// completes those, and lists the keys that did not run (remaining.go, evidence.go). It never releases a key.
 
 // reportFlags describe one file, so they do not come from the environment.
 type reportFlags struct {
@@ -22,8 +22,9 @@ type reportFlags struct {
 	By        []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
 	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as declines and fees."`
-	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
+	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that provably did not run, for --from."`
 	Covers    string   `group:"Report" env:"-" and:"list" placeholder:"START,END" help:"Times between which the report is complete."`
+	Unmatched int      `group:"Report" env:"-" placeholder:"N" help:"Accept up to N rows that match no key, after you have checked them."`
 }
 
 // report is one run of the command.
@@ -34,15 +35,18 @@ type report struct {
 	match, succeeded, failed columnValues
 	start, end               onced.Instant // of --covers
 
-	rows     []*reportRow
-	byID     map[string][]*reportRow // in lowercase
-	selected []onced.Record
-	named    map[onced.ID]bool // the records that a row may mean, unless that row has failed
-	routes   map[string]bool   // the service and the route of the records that the successful rows name
-	unlisted []onced.ID        // the completed records that lack a row, see mustList
-	newest   onced.Instant     // the latest first use of a named record
-	happened []onced.Record
-	counts   map[string]int // of rows and keys, by their line in the summary
+	rows      []*reportRow
+	byID      map[string][]*reportRow // in lowercase
+	selected  []onced.Record
+	named     map[onced.ID]bool // the records that a row may mean, unless that row has failed
+	routes    map[string]bool   // the service and the route of the records that the successful rows name
+	failedIDs map[string]bool   // of the rows that have failed, in lowercase
+	declined  map[onced.ID]bool // the records that such a row may mean
+	unlisted  []onced.ID        // the completed records that lack a row, see mustList
+
+	unmatched, ambiguous          int // rows
+	happened, remaining, unproven []onced.Record
+	counts                        map[string]int // of rows and keys, by their line in the summary
 }
 
 func (c *keysResolve) newReport(a *cli.App, selected []onced.Record) *report {
@@ -50,13 +54,14 @@ func (c *keysResolve) newReport(a *cli.App, selected []onced.Record) *report {
 	return &report{
 		keysResolve: c, app: a, selected: selected,
 		byID: map[string][]*reportRow{}, named: map[onced.ID]bool{}, routes: map[string]bool{}, counts: map[string]int{},
+		failedIDs: map[string]bool{}, declined: map[onced.ID]bool{},
 	}
 }
 
 // maxExamples limits the responses that the command prints.
 const maxExamples = 10
 
-// checkReport checks the flags, and removes the list of an earlier run.
+// checkReport checks the flags, and removes the lists of an earlier run.
 func (c *keysResolve) checkReport(parsed *kong.Context) error {
 	files := 0
 	for _, p := range parsed.Path {
@@ -67,13 +72,17 @@ func (c *keysResolve) checkReport(parsed *kong.Context) error {
 	if files > 1 { // Only the last one would count.
 		return cli.Refuse(errors.New("--report: join the files into one, with one header"))
 	}
-	if c.By == nil && c.Failed == nil && c.Remaining == "" {
+	if c.By == nil && c.Failed == nil && c.Remaining == "" && c.Unmatched == 0 {
 		return nil
 	}
 	if c.Report == "" || c.Outcome != "completed" || c.Key != nil || c.From != "" || c.Value != nil {
 		return cli.Refuse(errors.New("a report needs --report FILE and --outcome completed, without KEY, --from, or --value"))
 	}
-	return c.removeOldList()
+	if c.Remaining == "" || c.DryRun {
+		return nil
+	}
+	c.sameCluster = sameClusterFlags(parsed)
+	return errors.Join(removeOldList(c.Remaining), removeOldList(c.Remaining+unprovenSuffix))
 }
 
 // resolveReport completes those of the selected records that have succeeded according to the report.
@@ -88,8 +97,8 @@ func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.R
 	if err := p.findRecords(k); err != nil {
 		return err
 	}
-	remaining, err := p.remainingKeys(k, p.assignRows())
-	if err != nil {
+	p.assignRows()
+	if err := p.findRemaining(k); err != nil {
 		return cli.Refuse(fmt.Errorf("--remaining: %w; nothing was changed", err))
 	}
 	ask := cli.ConfirmFlags{DryRun: c.DryRun, Yes: c.Yes}
@@ -99,7 +108,7 @@ func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.R
 	if err := c.settle(a.Ctx, a, k, request, p.happened); err != nil || c.Remaining == "" {
 		return err
 	}
-	return writeList(c.Remaining, remaining)
+	return p.writeLists()
 }
 
 // describe names the keys that will be completed, and adds a sample of their responses and the counts.

@@ -3,8 +3,10 @@ package keyscmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,21 +16,14 @@ import (
 	"github.com/onced/onced/internal/derived"
 )
 
-// TestReportDecisions has two unknown keys, 7 and b, for the orders A and B. Each case changes b, the flags, or the
-// rows. A result has the completed keys and then the remaining ones.
+// TestReportDecisions has two unknown keys, 7 and b, for the orders A and B, and two successes, old and new, from before
+// and after them. Each case changes b, the flags, or the rows. A result has the completed keys, the remaining ones, and the
+// unproven ones.
 func TestReportDecisions(t *testing.T) {
 	type (
 		flags  = *keysResolve
 		record = *onced.Record
 	)
-	noon := onced.InstantOf(time.Date(2020, 1, 31, 12, 0, 0, 0, time.UTC))
-	unknown := func(token onced.Token, key onced.Key, order string) onced.Record {
-		return onced.Record{
-			ID: onced.ID{Tenant: "ann", Key: key}, Token: token, State: onced.StateUnknown, Route: "pay",
-			CreatedAt: noon, ReportedUnknownAt: noon, ProbeAfter: time.Minute,
-			Subject: &onced.Subject{Labels: map[string]string{"order": order}, Pays: onced.OrderGuard{Label: "order"}},
-		}
-	}
 	sameOrder := func(c flags, b record) {
 		c.By, c.Route = []string{"ref={order}"}, "pay"
 		b.Subject.Labels["order"], b.State = "A", onced.StateCompleted
@@ -38,7 +33,8 @@ func TestReportDecisions(t *testing.T) {
 			b.State, b.CompletedAt, b.Response, c.Force = onced.StateCompleted, at, &onced.Response{Status: status}, force
 		}
 	}
-	const listed, withheld, ambiguous = "[7] [b] <nil>", "[7] [] <nil>", "is ambiguous"
+	const listed, withheld, ambiguous = "[7] [b] [] <nil>", "[7] [] [] <nil>", "is ambiguous"
+	accept := func(rows int) func(flags, record) { return func(c flags, _ record) { c.Unmatched = rows } }
 	for _, test := range []struct {
 		name, rows, want string
 		change           func(c flags, b record)
@@ -51,9 +47,13 @@ func TestReportDecisions(t *testing.T) {
 		{"no success", "7,captured,1", `rows with "captured" fit neither`, nil},
 		{"uppercase status", "7,PAID,1", listed, nil},
 		{"empty cell", "7,paid,", "for its response", nil},
-		{"unmatched", "7,paid,1 x,paid,2", "ambiguous rows: 1", nil},
-		{"unmatched and pending", "7,paid,1 x,pending,2", "ambiguous rows: 1", nil},
-		{"no reference", "7,paid,1 ,paid,2", "ambiguous rows: 1", nil},
+		{"unmatched", "7,paid,1 x,paid,2", `line 3 matches no key: id="2" ref="x" status="paid"`, nil},
+		{"unmatched and pending", "7,paid,1 x,pending,2", "add --unmatched=1 ", nil},
+		{"no reference", "7,paid,1 ,paid,2", "add --unmatched=1 ", nil},
+		{"unmatched and forced", "7,paid,1 x,paid,2", "add --unmatched=1 ", func(c flags, _ record) { c.Force = true }},
+		{"unmatched and accepted", "7,paid,1 x,paid,2", listed, accept(1)},
+		{"more unmatched than accepted", "7,paid,1 x,paid,2 y,paid,3", "add --unmatched=2 ", accept(1)},
+		{"ambiguous and accepted", "7,paid,1 7,paid,2", "ambiguous rows: 1", accept(1)},
 		{"letter case", "B,paid,1", "spelled differently", nil},
 		{"unmatched without a list", "7,paid,1 x,paid,2", withheld, func(c flags, _ record) { c.Remaining = "" }},
 		{"all rows", "7,,1 Total,,", listed, func(c flags, _ record) { c.Succeeded = []string{"all"} }},
@@ -62,11 +62,11 @@ func TestReportDecisions(t *testing.T) {
 		{"lost digits", "1234567890123450,paid,1", "spelled", func(_ flags, b record) { b.Key = "1234567890123456" }},
 		{"two tenants", "", ambiguous, func(_ flags, b record) { b.Key, b.Tenant = "7", "bob" }},
 		{"two scopes", "", ambiguous, func(_ flags, b record) { b.Key, b.Scope = "7", "s" }},
-		{"tenant in the row", "ann:7,paid,1", "[7] [7]", func(c flags, b record) {
+		{"tenant in the row", "ann:7,paid,1", "[7] [7] [] <nil>", func(c flags, b record) {
 			b.Key, b.Tenant, c.By = "7", "bob", []string{"ref={tenant}:{key}"}
 		}},
-		{"plain ID", "e1,paid,1", "] [7] <nil>", func(_ flags, b record) { b.Key, b.Scope = derived.Key(`"e1"`), "body:/id" }},
-		{"completed", "b,paid,1", "[] [7]", func(_ flags, b record) { b.State = onced.StateCompleted }},
+		{"plain ID", "e1,paid,1", "] [7] [] <nil>", func(_ flags, b record) { b.Key, b.Scope = derived.Key(`"e1"`), "body:/id" }},
+		{"completed", "b,paid,1", "[] [7] [] <nil>", func(_ flags, b record) { b.State = onced.StateCompleted }},
 		{"earlier payment", "A,paid,1", ambiguous, sameOrder},
 		{"earlier decline", "A,paid,1", withheld, func(c flags, b record) { sameOrder(c, b); b.Declined = true }},
 		{"paid by a job", "A,paid,1", ambiguous, func(c flags, b record) { sameOrder(c, b); b.Route = "job" }},
@@ -81,10 +81,9 @@ func TestReportDecisions(t *testing.T) {
 		{"no route", "", "no route", func(c flags, b record) { c.AllTenants, c.Tenant, b.Tenant, b.Route = false, "bob", "bob", "" }},
 		{"another tenant's row", "", ambiguous, func(c flags, b record) { c.AllTenants, c.Tenant, b.Key, b.Tenant = false, "ann", "7", "bob" }},
 		{"fees", "7,paid,1 b,no,2 ,due,fee", listed, func(c flags, _ record) { c.Failed = append(c.Failed, "id=fee") }},
-		{"a success is missing", "", "seems incomplete", completed(201, noon, false)},
-		{"swapped statuses", "7,paid,1 b,no,2", "seems incomplete", completed(201, noon, false)},
-		{"newer than all rows", "", "1  warning: remaining keys are newer", func(_ flags, b record) { b.CreatedAt++ }},
-		{"a free order", "", "1  warning: successful keys", completed(201, noon, true)},
+		{"a success is missing", "", "1  successful keys have no row", completed(201, noon, false)},
+		{"swapped statuses", "7,paid,1 b,no,2", "only failed rows", completed(201, noon, false)},
+		{"a decline with 200", "7,paid,1 b,no,2", withheld, completed(200, noon, true)},
 		{"a decline is missing", "", withheld, completed(402, noon, false)},
 		{"a later success is missing", "", withheld, completed(201, noon.Add(2*time.Hour), false)},
 		{"two services", "", withheld, func(_ flags, b record) { b.Service = "other" }},
@@ -95,34 +94,76 @@ func TestReportDecisions(t *testing.T) {
 		{"no time limit", "", withheld, func(_ flags, b record) { b.ProbeAfter = 0 }},
 		{"short stated limit", "", listed, func(c flags, b record) { b.ProbeAfter, c.OlderThan = 0, time.Minute }},
 		{"long stated limit", "", withheld, func(c flags, b record) { b.ProbeAfter, c.OlderThan = 0, 2*time.Hour }},
+		{"stated limit at a gateway", "", withheld, func(c flags, _ record) { c.OlderThan = 2 * time.Hour }},
 		{"no zone", "", "zones", func(c flags, _ record) { c.Covers = "2020-01-31 11:00,2020-01-31 13:00" }},
-		{"old file", "", "saved before END", func(c flags, _ record) { _ = os.Chtimes(c.Report, noon.Time(), noon.Time()) }},
+		{"old file", "", "saved before END", func(c flags, _ record) { c.Covers = "2020-01-31 11:00Z,2020-01-31 14:01Z" }},
 	} {
-		c := &keysResolve{manyKeys: manyKeys{AllTenants: true}, reportFlags: reportFlags{
-			Report: writeFile(t, strings.ReplaceAll("ref,status,id "+cmp.Or(test.rows, "7,paid,1"), " ", "\n")),
-			By:     []string{"ref={key}"}, Succeeded: []string{"status=paid"}, Failed: []string{"status=no"},
-			Remaining: "list", Covers: "2020-01-31 11:00 UTC, 2020-01-31 14:00+01",
-		}}
-		records := []onced.Record{unknown(1, "7", "A"), unknown(2, "b", "B")}
+		records := []onced.Record{
+			unknownKey(1, "7", "A"), unknownKey(2, "b", "B"), succeededKey("old", -time.Minute), succeededKey("new", 5*time.Minute),
+		}
+		rows := cmp.Or(test.rows, "7,paid,1")
+		c := reportCommand()
 		if test.change != nil {
 			test.change(c, &records[1])
 		}
-		if got := decide(t, c, records); !strings.Contains(got, test.want) {
+		if test.name != "no success" {
+			ids := strings.NewReplacer("ref=", " ", "{tenant}", "ann", "{key}", "ID", "{order}", "ID").Replace(c.By[0])
+			rows += strings.Replace(ids, "ID", "old,paid,8", 1) + strings.Replace(ids, "ID", "new,paid,9", 1)
+		}
+		if got := decide(t, c, rows, records); !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %s, want %s", test.name, got, test.want)
 		}
 	}
 }
 
-// oneRecord is a cluster that can only return one record.
-type oneRecord struct {
-	onced.Keeper
-	record onced.Record
+var noon = onced.InstantOf(time.Date(2020, 1, 31, 12, 0, 0, 0, time.UTC))
+
+// unknownKey returns a payment that became unknown at noon, and can run for another minute.
+func unknownKey(token onced.Token, key onced.Key, order string) onced.Record {
+	return onced.Record{
+		ID: onced.ID{Tenant: "ann", Key: key}, Token: token, State: onced.StateUnknown, Route: "pay",
+		CreatedAt: noon, ReportedUnknownAt: noon, ProbeAfter: time.Minute,
+		Subject: &onced.Subject{Labels: map[string]string{"order": order}, Pays: onced.OrderGuard{Label: "order"}},
+	}
 }
 
-func (k oneRecord) Get(context.Context, onced.GetRequest) (onced.Record, error) { return k.record, nil }
+// succeededKey returns a payment that began at a time relative to noon, and took a second. Its key is also its order.
+func succeededKey(key onced.Key, began time.Duration) onced.Record {
+	r := unknownKey(0, key, string(key))
+	r.State, r.Response = onced.StateCompleted, &onced.Response{Status: 201}
+	r.CreatedAt, r.CompletedAt = noon.Add(began), noon.Add(began+time.Second)
+	return r
+}
 
-// decide describes what the command would do with the records.
-func decide(t *testing.T, c *keysResolve, records []onced.Record) string {
+// reportCommand returns the flags for a report that covers an hour on both sides of noon.
+func reportCommand() *keysResolve {
+	return &keysResolve{manyKeys: manyKeys{AllTenants: true}, reportFlags: reportFlags{
+		By: []string{"ref={key}"}, Succeeded: []string{"status=paid"}, Failed: []string{"status=no"},
+		Remaining: "list", Covers: "2020-01-31 11:00 UTC, 2020-01-31 14:00+01",
+	}}
+}
+
+// storedRecords is a cluster that can only return records.
+type storedRecords struct {
+	onced.Keeper
+	records []onced.Record
+}
+
+func (k storedRecords) Get(_ context.Context, r onced.GetRequest) (onced.Record, error) {
+	record := k.records[slices.IndexFunc(k.records, func(stored onced.Record) bool { return stored.ID == r.ID })]
+	if record.Owner == "unreachable" {
+		return onced.Record{}, errors.New("the node does not respond")
+	}
+	return record, nil
+}
+
+// decide describes what the command would do with the records. The report has the rows, and was saved two hours after noon.
+func decide(t *testing.T, c *keysResolve, rows string, records []onced.Record) string {
+	c.Report = writeFile(t, strings.ReplaceAll("ref,status,id "+rows, " ", "\n"))
+	saved := noon.Add(2 * time.Hour).Time()
+	if err := os.Chtimes(c.Report, saved, saved); err != nil {
+		t.Fatal(err)
+	}
 	var stderr strings.Builder
 	p := c.newReport(&cli.App{Ctx: t.Context(), Stderr: &stderr}, nil)
 	for _, r := range records {
@@ -134,14 +175,15 @@ func decide(t *testing.T, c *keysResolve, records []onced.Record) string {
 		return err.Error()
 	}
 	p.compare(records)
-	remaining, err := p.remainingKeys(oneRecord{record: records[1]}, p.assignRows())
+	p.assignRows()
+	err := p.findRemaining(storedRecords{records: records})
 	keys := func(records []onced.Record) (keys []onced.Key) {
 		for _, r := range records {
 			keys = append(keys, r.Key)
 		}
 		return keys
 	}
-	return fmt.Sprintln(keys(p.happened), keys(remaining), err, &stderr) + p.summary()
+	return fmt.Sprintln(keys(p.happened), keys(p.remaining), keys(p.unproven), err, &stderr) + p.summary()
 }
 
 func TestFillResponse(t *testing.T) {

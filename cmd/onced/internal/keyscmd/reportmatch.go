@@ -40,10 +40,13 @@ func (p *report) findRecords(k cli.KeyClient) error {
 func (p *report) compare(records []onced.Record) {
 	for _, r := range records {
 		for _, id := range append(p.ids(r, onced.LabelValue), p.ids(r, asNumber)...) {
-			for _, row := range p.byID[strings.ToLower(id)] {
+			id = strings.ToLower(id)
+			if p.failedIDs[id] {
+				p.declined[r.ID] = true
+			}
+			for _, row := range p.byID[id] {
 				row.records[r.ID] = r
 				p.named[r.ID] = true
-				p.newest = max(p.newest, r.CreatedAt)
 			}
 		}
 		if !p.named[r.ID] && p.mustList(r) {
@@ -102,30 +105,29 @@ func asNumber(text string) string {
 	return strconv.FormatFloat(n, 'f', -1, 64)
 }
 
-// assignRows gives the selected records their responses. It returns the number of unmatched and ambiguous rows, and
-// prints them.
-func (p *report) assignRows() (problems int) {
+// assignRows gives the selected records their responses. It counts and prints the unmatched and the ambiguous rows.
+func (p *report) assignRows() {
 	selected := map[onced.Token]bool{}
 	for _, r := range p.selected {
 		selected[r.Token] = true
 	}
 	for _, row := range p.rows {
-		if problem := p.assign(row, selected); problem != "" {
-			p.counts["rows are unmatched or ambiguous"]++
-			problems++
+		if len(row.records) == 0 && !row.Margin {
+			p.counts["rows match no key"]++
+			p.unmatched++
+			fmt.Fprintf(p.app.Stderr, "line %d matches no key:%s\n", row.Line, row.describe())
+		} else if problem := p.assign(row, selected); problem != "" {
+			p.counts["rows are ambiguous"]++
+			p.ambiguous++
 			fmt.Fprintf(p.app.Stderr, "line %d: %.80q %s\n", row.Line, row.id, problem)
 		}
 	}
 	p.happened = slices.DeleteFunc(slices.Clone(p.selected), func(r onced.Record) bool { return p.responses[r.ID] == nil })
 	p.counts["keys will be completed; check that your service has recorded their operations"] = len(p.happened)
-	return problems
 }
 
 // assign gives the response of a row to its record, or returns what is wrong with the row.
 func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
-	if len(row.records) == 0 && !row.Margin {
-		return "matches no key; check --by, or exclude the row with --failed"
-	}
 	if row.response == nil {
 		return ""
 	}

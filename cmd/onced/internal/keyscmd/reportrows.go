@@ -27,6 +27,14 @@ type reportRow struct {
 	records  map[onced.ID]onced.Record // that it may mean
 }
 
+// describe returns the cells that the command has read, so that the operator can recognize the payment.
+func (row *reportRow) describe() (text string) {
+	for _, column := range slices.Sorted(maps.Keys(row.Cells)) {
+		text += fmt.Sprintf(" %s=%.80q", column, row.Cells[column])
+	}
+	return text
+}
+
 // columnValues contains the values of a repeated flag of the form COLUMN=VALUE.
 type columnValues map[string][]string
 
@@ -98,6 +106,7 @@ func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, ne
 		row := &reportRow{ReportRow: source, id: p.match.cells(source), records: map[onced.ID]onced.Record{}}
 		succeeded := p.succeeded != nil && p.succeeded.fitting(source) == len(p.succeeded)
 		failed := p.failed.fitting(source) > 0
+		id := strings.ToLower(row.id)
 		row.Margin = row.Margin && !succeeded
 		succeeded = succeeded || p.succeeded == nil // --succeeded all
 		switch {
@@ -107,6 +116,7 @@ func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, ne
 			return fmt.Errorf("line %d fits both --succeeded and --failed", row.Line)
 		case failed:
 			p.counts["rows have failed"]++
+			p.failedIDs[id] = true
 			continue
 		case succeeded && slices.ContainsFunc(needed, func(column string) bool { return row.Cells[column] == "" }):
 			return fmt.Errorf("line %d lacks one of %q for its response", row.Line, needed)
@@ -120,7 +130,6 @@ func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, ne
 			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", strings.ReplaceAll(p.succeeded.cells(source), "\n", ", "))]++
 		}
 		p.rows = append(p.rows, row)
-		id := strings.ToLower(row.id)
 		p.byID[id] = append(p.byID[id], row)
 	}
 	if p.counts["rows have succeeded"] == 0 {

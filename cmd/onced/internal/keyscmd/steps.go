@@ -86,8 +86,8 @@ func stepAdvice(r onced.Record, now time.Time) string {
 	switch {
 	case r.Lookup != nil:
 		return fmt.Sprintf("a retry or a resume of the operation looks up the step %s; if that does not settle it, %s", name, waitFirst(r, now, settle))
-	case r.Timeout == 0:
-		return "make sure that no process is still running the operation, then " + settle
+	case !hasTimeLimit(r):
+		settle = "make sure that no process is still running the operation, then " + settle
 	}
 	return waitFirst(r, now, settle)
 }
