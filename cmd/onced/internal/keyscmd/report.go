@@ -21,10 +21,10 @@ type reportFlags struct {
 	Report    string   `group:"Report" env:"-" and:"report" placeholder:"FILE" help:"Complete the keys in this CSV or JSON Lines file. The response can contain {COLUMN}."`
 	By        []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
-	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as declines and fees."`
+	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as final declines and fees."`
 	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that provably did not run, for --from."`
 	Covers    string   `group:"Report" env:"-" and:"list" placeholder:"START,END" help:"Times between which the report is complete."`
-	Unmatched int      `group:"Report" env:"-" placeholder:"N" help:"Accept up to N rows that match no key, after you have checked them."`
+	Unmatched int      `group:"Report" env:"-" placeholder:"N" help:"Accept up to N rows that match no key."`
 }
 
 // report is one run of the command.
