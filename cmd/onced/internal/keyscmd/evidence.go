@@ -94,10 +94,8 @@ func (p *report) findEvidence(k onced.Keeper) (e evidence, err error) {
 		if onced.CodeOf(getErr) != onced.CodeKeyNotFound {
 			err = getErr
 		}
-		if r.Response == nil || r.Response.Status >= 400 {
-			return 0
-		}
-		if slices.Contains(r.Response.Headers, onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}) {
+		decline := onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}
+		if r.Response == nil || r.Response.Status >= 400 || slices.Contains(r.Response.Headers, decline) {
 			return 0
 		}
 		return r.Response.Status

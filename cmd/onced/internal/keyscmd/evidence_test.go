@@ -52,7 +52,7 @@ func TestReportEvidence(t *testing.T) {
 		{"another route", "old x", unproven, late, forced(func(x record) { x.Route = "ship" })},
 		{"an import", "old x", unproven, late, forced(func(x record) { x.Imported = true })},
 		{"found by a lookup", "old x", unproven, late, forced(func(x record) { x.Attempts = []onced.Attempt{{}} })},
-		{"a newer key for an old order", "old", unproven, late, forOrder("old")},
+		{"a newer key for an old order", "oldest old", unproven, late, forOrder("old")},
 		{"an older key for a new order", "new", "no success from before", early, forOrder("new")},
 		{"a newer key for its own order", "old x", proven, late, forOrder("x")},
 
@@ -71,6 +71,7 @@ func TestReportEvidence(t *testing.T) {
 		c := reportCommand()
 		records := []onced.Record{
 			unknownKey(1, "k", "K"), succeededKey("x", test.began), succeededKey("old", early), succeededKey("new", late),
+			succeededKey("oldest", -3*time.Hour), // It is outside of --covers, so it needs no row.
 		}
 		if test.change != nil {
 			test.change(c, &records[1])

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -33,8 +32,8 @@ func (p *report) findRemaining(k onced.Keeper) error {
 	case p.ambiguous > 0:
 		return fmt.Errorf("ambiguous rows: %d", p.ambiguous)
 	case p.unmatched > p.Unmatched:
-		return fmt.Errorf("unmatched rows: %d; check --by, or add --unmatched=%[1]d if none of the rows above "+
-			"can belong to an unknown key", p.unmatched)
+		return fmt.Errorf("unmatched rows: %d; check --by, or add --unmatched=%[1]d if none can belong to an unknown key",
+			p.unmatched)
 	}
 	proof, err := p.findEvidence(k)
 	if err != nil {
@@ -145,19 +144,21 @@ func (p *report) writeLists() error {
 	if err := writeList(path, p.unproven); err != nil {
 		return err
 	}
-	fmt.Fprintf(p.app.Stderr, "\nThe unproven keys may have been charged. Repeat this command with a complete report of a longer time.\n"+
-		"Or, if you have made sure at the provider that none was charged, release them:\n"+
-		"  onced keys resolve --from=%s --outcome=released --reason='checked at the provider'%s\n",
+	fmt.Fprintf(p.app.Stderr, "\nThe unproven keys may have been charged. Try a complete report that begins earlier and ends later.\n"+
+		"Or make sure that none was charged, and release them:\n"+
+		"  onced keys resolve --from=%s --outcome=released --reason='checked by hand'%s\n",
 		cli.ShellQuote(path), p.sameCluster)
 	return nil
 }
 
 // sameClusterFlags returns the flags of a command that another one needs to reach the same keys, except for the secret.
 func sameClusterFlags(parsed *kong.Context) (flags string) {
-	names := []string{"nodes", "cluster-id", "ca", "tenant", "all-tenants"}
 	for _, f := range parsed.Flags() {
-		if slices.Contains(names, f.Name) && cli.OnCommandLine(parsed, f.Name) {
-			flags += " " + flagWords(f.Name, f.Target)[0]
+		switch f.Name {
+		case "nodes", "cluster-id", "ca", "tenant", "all-tenants":
+			if cli.OnCommandLine(parsed, f.Name) {
+				flags += " " + flagWords(f.Name, f.Target)[0]
+			}
 		}
 	}
 	return flags

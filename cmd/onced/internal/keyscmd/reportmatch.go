@@ -113,7 +113,7 @@ func (p *report) assignRows() {
 	}
 	for _, row := range p.rows {
 		if len(row.records) == 0 && !row.Margin {
-			p.counts["rows match no key"]++
+			p.counts["rows are unmatched"]++
 			p.unmatched++
 			fmt.Fprintf(p.app.Stderr, "line %d matches no key:%s\n", row.Line, row.describe())
 		} else if problem := p.assign(row, selected); problem != "" {
