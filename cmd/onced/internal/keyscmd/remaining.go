@@ -144,7 +144,7 @@ func (p *report) writeLists() error {
 	if err := writeList(path, p.unproven); err != nil {
 		return err
 	}
-	fmt.Fprintf(p.app.Stderr, "\nThe unproven keys may have been charged. Try a complete report that begins earlier and ends later.\n"+
+	fmt.Fprintf(p.app.Stderr, "\nThe unproven keys may have been charged. Try a complete report of a longer time.\n"+
 		"Or make sure that none was charged, and release them:\n"+
 		"  onced keys resolve --from=%s --outcome=released --reason='checked by hand'%s\n",
 		cli.ShellQuote(path), p.sameCluster)
