@@ -147,15 +147,15 @@ func (p *report) writeLists() error {
 	fmt.Fprintf(p.app.Stderr, "\nThe unproven keys may have been charged. Try a complete report of a longer time.\n"+
 		"Or make sure that none was charged, and release them:\n"+
 		"  onced keys resolve --from=%s --outcome=released --reason='checked by hand'%s\n",
-		cli.ShellQuote(path), p.sameCluster)
+		cli.ShellQuote(path), p.sameKeys)
 	return nil
 }
 
-// sameClusterFlags returns the flags of a command that another one needs to reach the same keys, except for the secret.
-func sameClusterFlags(parsed *kong.Context) (flags string) {
+// sameKeysFlags returns the flags of a command that another one needs to reach the same keys, except for the secret.
+func sameKeysFlags(parsed *kong.Context) (flags string) {
 	for _, f := range parsed.Flags() {
 		switch f.Name {
-		case "nodes", "cluster-id", "ca", "tenant", "all-tenants":
+		case "nodes", "cluster-id", "ca", "tenant", "all-tenants", "step":
 			if cli.OnCommandLine(parsed, f.Name) {
 				flags += " " + flagWords(f.Name, f.Target)[0]
 			}

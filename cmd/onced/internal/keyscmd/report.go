@@ -81,7 +81,7 @@ func (c *keysResolve) checkReport(parsed *kong.Context) error {
 	if c.Remaining == "" || c.DryRun {
 		return nil
 	}
-	c.sameCluster = sameClusterFlags(parsed)
+	c.sameKeys = sameKeysFlags(parsed)
 	return errors.Join(removeOldList(c.Remaining), removeOldList(c.Remaining+unprovenSuffix))
 }
 

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/derived"
@@ -203,5 +205,18 @@ func TestFillResponse(t *testing.T) {
 		if got != test.want || response.Headers[0].Value != "/12.50" {
 			t.Errorf("%s: got %s with %v, want %s", test.body, got, response.Headers, test.want)
 		}
+	}
+}
+
+// TestSameKeysFlags verifies that the printed command selects steps, which a command without --step skips.
+func TestSameKeysFlags(t *testing.T) {
+	parsed, err := kong.Must(new(keysResolve)).Parse([]string{
+		"--step=it's $a", "--all-tenants", "--ca=my ca.pem", "--token=secret", "--yes", "--outcome=completed", "--reason=r",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := sameKeysFlags(parsed), ` --step='it'\''s $a' --all-tenants --ca='my ca.pem'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

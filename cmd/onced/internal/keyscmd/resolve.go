@@ -40,8 +40,8 @@ type keysResolve struct {
 	Value    *string  `placeholder:"TEXT" help:"For a completed operation of the Redis port, instead of a response: the value that the application would have stored."`
 	reportFlags
 
-	responses   map[onced.ID]*onced.Response // from the report
-	sameCluster string                       // flags for a command that the report prints
+	responses map[onced.ID]*onced.Response // from the report
+	sameKeys  string                       // flags for a command that the report prints
 }
 
 // manyKeys are the flags of keysResolve that cannot be used with a key.
