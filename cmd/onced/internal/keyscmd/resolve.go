@@ -41,6 +41,7 @@ type keysResolve struct {
 	reportFlags
 
 	responses map[onced.ID]*onced.Response // from the report
+	sameKeys  string                       // flags for a command that the report prints
 }
 
 // manyKeys are the flags of keysResolve that cannot be used with a key.
