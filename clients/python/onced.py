@@ -692,7 +692,7 @@ def _is_nobody(account: Any) -> bool:
     return account is False or account in (None, "") or _is_anonymous(account)
 
 
-def _account_name(account: Any) -> str:
+def _account_name(account: Any, log: logging.Logger | None = None) -> str:
     """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
     name = str(account)
     if type(account) in (str, int) and " at 0x" not in name:
@@ -5497,6 +5497,13 @@ def _should_log(error: OncedError) -> bool:
 _warned_types: set[type] = set()
 
 
+def _request_json(request: Any, log: logging.Logger) -> str:
+    """Returns the text that the fingerprint of a request is made of, and warns of what that lacks."""
+    text, _ = _to_json(request)
+    _warn_of_uncompared(request, log)
+    return text
+
+
 def _warn_of_uncompared(request: Any, log: logging.Logger) -> None:
     """Logs the private attributes of pydantic's models, and the repeated fields of forms, once for each type."""
     pending = [request]
@@ -6173,9 +6180,8 @@ class Client:
         _check_function("once", function)
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
-        digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
-        _warn_of_uncompared(request, self.log)
-        account = None if account is None else _account_name(account)
+        digest = fingerprint("", "", "", [("content-type", "application/json")], _request_json(request, self.log).encode())
+        account = None if account is None else _account_name(account, self.log)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
 

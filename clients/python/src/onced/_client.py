@@ -38,10 +38,9 @@ from ._orders import Pays
 from ._outage import _is_down, _is_silent, _is_total_outage, _should_log
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
-from ._results import _to_json
 from ._transactions import _name_of, _warn_of_transaction, _warn_of_transaction_async
 from ._transport import _Node, _decode_result, _encode_fields, _path, _shorten
-from ._uncompared import _warn_of_uncompared
+from ._uncompared import _request_json
 from ._unmatched import _note_protection
 from ._workers import _in_thread
 
@@ -212,9 +211,8 @@ class Client:
         _check_function("once", function)
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
-        digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
-        _warn_of_uncompared(request, self.log)
-        account = None if account is None else _account_name(account)
+        digest = fingerprint("", "", "", [("content-type", "application/json")], _request_json(request, self.log).encode())
+        account = None if account is None else _account_name(account, self.log)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
 

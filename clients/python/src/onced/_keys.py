@@ -6,6 +6,7 @@ import base64
 import functools
 import hashlib
 import inspect
+import logging
 import re
 from collections.abc import Awaitable, Iterator, Mapping
 from concurrent.futures import Future
@@ -26,7 +27,7 @@ def _is_nobody(account: Any) -> bool:
     return account is False or account in (None, "") or _is_anonymous(account)
 
 
-def _account_name(account: Any) -> str:
+def _account_name(account: Any, log: logging.Logger | None = None) -> str:
     """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
     name = str(account)
     if type(account) in (str, int) and " at 0x" not in name:

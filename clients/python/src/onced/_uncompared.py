@@ -6,7 +6,16 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
+from ._results import _to_json
+
 _warned_types: set[type] = set()
+
+
+def _request_json(request: Any, log: logging.Logger) -> str:
+    """Returns the text that the fingerprint of a request is made of, and warns of what that lacks."""
+    text, _ = _to_json(request)
+    _warn_of_uncompared(request, log)
+    return text
 
 
 def _warn_of_uncompared(request: Any, log: logging.Logger) -> None:
