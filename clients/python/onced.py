@@ -104,6 +104,125 @@ __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_oper
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Support for gevent and eventlet, which can patch the standard library at any time, and only in part.
+#
+# If they leave out threads, as grequests does, all locks are real. A greenlet that waits for one stops all others in its
+# thread, including the one that it waits for. So a caller that waits for other code must do so with _await_green.
+
+_GREEN_POLL = 0.002  # seconds
+
+
+def _green_library() -> Any:
+    """Returns gevent or eventlet if it has patched the sockets, or None."""
+    name = socket.socket.__module__.partition(".")[0]
+    return sys.modules[name] if name in ("gevent", "eventlet") else None
+
+
+def _locks_block_greenlets() -> bool:
+    green = _green_library()
+    return bool(green) and threading.get_ident() != id(green.getcurrent())
+
+
+def _socket_owner() -> tuple[Any, ...]:
+    """Returns a value that is equal for callers that can share a socket. One of gevent works only in its own thread."""
+    green = _green_library()
+    return os.getpid(), green, hasattr(green, "get_hub") and green.get_hub()
+
+
+def _await_green(wait: Callable[[float | None], Any], timeout: float | None) -> bool:
+    """Calls a function such as Event.wait, and lets other greenlets run meanwhile. Reports whether it ended in time."""
+    if not _locks_block_greenlets():
+        return bool(wait(timeout))
+    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    while not wait(0):
+        if time.monotonic() >= deadline:
+            return False
+        _green_library().sleep(_GREEN_POLL)
+    return True
+
+
+def _await_future(future: Future[Any], timeout: float | None) -> bool:
+    return _await_green(lambda limit: wait_for_all([future], limit).done, timeout)
+
+
+class _GreenCondition(threading.Condition):
+    """A condition whose waiters let other greenlets run. It supports only notify_all."""
+
+    changes = 0
+
+    def notify_all(self: Any) -> None:
+        self.changes += 1
+        super().notify_all()
+
+    def wait(self: Any, timeout: float | None = None) -> bool:
+        is_alone = threading.current_thread().name == "onced-watchdog"  # Its thread has no other greenlets.
+        if is_alone or not _locks_block_greenlets():
+            return super().wait(timeout)
+        seen = self.changes
+        held = self._release_save()
+        try:
+            return _await_green(lambda _: self.changes != seen, timeout)
+        finally:
+            _await_green(lambda _: not self._is_owned(), None)  # Another greenlet can be writing to a log.
+            self._acquire_restore(held)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Long-lived threads for short work, under gevent or eventlet with real threads.
+#
+# There, a thread gets an event loop as soon as it sleeps or uses a socket. The files of that loop stay open after the thread
+# has ended, and destroying it would break the sockets that remain in pools. So the loops are reused instead.
+
+
+class _Hosts:
+    """As many threads as were ever busy at once. It has no queue.Queue, because gevent replaces that in any case."""
+
+    def __init__(self) -> None:
+        self.jobs: collections.deque[Callable[[], None]] = collections.deque()
+        self.pending, self.idle = threading.Semaphore(0), threading.Semaphore(0)
+
+    def has_room(self) -> bool:
+        """Reserves a thread, and reports whether that was possible."""
+        try:
+            if not self.idle.acquire(blocking=False):
+                threading.Thread(target=self.serve, name="onced-host", daemon=True).start()
+        except RuntimeError:  # The process is ending, or has too many threads.
+            return False
+        return True
+
+    def run(self, function: Callable[..., Any], *args: Any) -> None:
+        done = threading.Event()
+
+        def job() -> None:
+            try:
+                contextvars.Context().run(function, *args)
+                self.idle.release()  # An exception ends the thread.
+            finally:
+                done.set()
+
+        self.jobs.append(job)
+        self.pending.release()
+        done.wait()
+
+    def serve(self) -> None:
+        while self.pending.acquire():
+            self.jobs.popleft()()
+
+
+@functools.cache
+def _hosts_of(_process: int) -> _Hosts:
+    return _Hosts()
+
+
+def _run_in_thread(function: Callable[..., Any], *args: Any) -> None:
+    """Is the target of each thread that ends after one function."""
+    if _locks_block_greenlets() and (hosts := _hosts_of(os.getpid())).has_room():
+        hosts.run(function, *args)
+    else:
+        function(*args)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Threads.
 
 
@@ -206,7 +325,7 @@ _threads: contextvars.ContextVar = contextvars.ContextVar("onced_threads", defau
 
 def _in_background(function, *args, daemon=False):
     """Runs a function in a thread. Unless it is a daemon, the process does not end before it."""
-    thread = threading.Thread(target=function, args=args, name="onced-background", daemon=daemon)
+    thread = threading.Thread(target=_run_in_thread, args=(function, *args), name="onced-background", daemon=daemon)
     try:
         thread.start()
     except RuntimeError:  # The process is ending, or has too many threads.
@@ -369,6 +488,98 @@ class _Asked(Exception):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Finds what the dump of a model lacks.
+#
+# pydantic dumps only the fields that are loaded, and SQLAlchemy unloads those of a row at each commit. Reading a field
+# would load it, which changes the fingerprint of a request, and fails after the session is closed. So this module reads
+# only __dict__, and calls no method of a model.
+
+
+class _Lack(NamedTuple):
+    """The fields that are missing in a dump."""
+
+    kind: type
+    names: tuple[str, ...]
+    is_row: bool  # The database has their values. Otherwise, they never had any, as after model_construct.
+
+    def __str__(self) -> str:
+        return f"a {self.kind.__name__} whose fields {list(self.names)} are not loaded"
+
+
+def _dump_model(model: Any, method: str, problems: list[Any]) -> Any:
+    """Returns the result of a model's method, and adds a _Lack to problems for each incomplete model in it."""
+    # A computed field can load a row after its other fields were dumped, so they are noted first.
+    parts = [(part, is_custom, _unloaded_fields(part)) for part, is_custom in _dumped_parts(model)]
+    dump = getattr(model, method)()
+    for part, is_custom, names in parts:
+        row = _row_state(part)
+        # Custom code loads the fields that it reads, and can omit others on purpose. Only an empty row proves a loss.
+        is_still_empty = row and row.expired
+        is_exact = _is_pydantic(type(part)) and not is_custom
+        if names and (is_exact or is_still_empty):
+            problems.append(_Lack(type(part), names, bool(row and row.key)))
+    return dump
+
+
+def _unloaded_fields(value: Any) -> tuple[str, ...]:
+    row = _row_state(value)
+    names = _dumped_fields(type(value)) or sorted(row.expired_attributes if row else ())
+    return tuple(name for name in names if name not in _attributes_of(value))
+
+
+def _row_state(value: Any) -> Any:
+    """Returns what SQLAlchemy knows about a row, or None for any other value."""
+    return _attributes_of(value).get("_sa_instance_state")
+
+
+def _attributes_of(value: Any) -> Any:
+    """Is like vars, without the object's own __getattribute__ or __getattr__."""
+    return object.__getattribute__(value, "__dict__") if type(value).__dictoffset__ else {}
+
+
+def _is_pydantic(kind: type) -> bool:
+    return hasattr(kind, "__pydantic_private__")
+
+
+def _dumped_fields(kind: Any) -> list[str]:
+    return [name for name, field in kind.model_fields.items() if not field.exclude] if _is_pydantic(kind) else []
+
+
+def _has_custom_dump(kind: Any) -> bool:
+    if not _is_pydantic(kind):
+        return False
+    serializers = kind.__pydantic_decorators__.model_serializers
+    return bool(serializers) or not kind.model_dump.__module__.startswith(("pydantic.", "sqlmodel."))
+
+
+def _dumped_parts(root: Any) -> Iterator[tuple[Any, bool]]:
+    """Yields a value and all values in it, and for each one, whether the application's code decides about its dump."""
+    pending = [(root, False)]
+    seen: dict[int, Any] = {}  # It keeps the values, so that their IDs are not reused.
+    while pending:
+        value, is_custom = pending.pop()
+        if id(value) in seen:
+            continue
+        seen[id(value)] = value
+        kind: Any = type(value)
+        is_custom = is_custom or _has_custom_dump(kind)
+        yield value, is_custom
+        inner: Any = ()
+        if issubclass(kind, (list, tuple, set, frozenset, collections.deque)):
+            inner = value
+        elif issubclass(kind, dict):
+            inner = dict.values(value)
+        elif _is_pydantic(kind):
+            inner = map(_attributes_of(value).get, _dumped_fields(kind))
+            is_custom = is_custom or bool(kind.__pydantic_decorators__.field_serializers)
+        elif hasattr(kind, "__dataclass_fields__"):
+            slots = getattr(kind, "__slots__", ())
+            inner = [getattr(value, name, None) if name in slots else _attributes_of(value).get(name)
+                     for name in kind.__dataclass_fields__]
+        pending += [(part, is_custom) for part in inner]
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The limits that several parts of the client share.
 
 CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response before the client gets an error
@@ -459,6 +670,214 @@ def _decode_response(response) -> tuple:
                for name, value, *encoding in response["headers"]]
     body = base64.b64decode(response["body_base64"]) if "body_base64" in response else response.get("body", "").encode()
     return response["status"], headers, None if response.get("body_omitted") else body
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Results of once.
+#
+# A result is stored as plain JSON, which every client can read. If it has other types, the header Onced-Types has their
+# shape: the name of a type, or a list with the name of a container and the shape of each element. A dictionary has two
+# elements for each member: the key and the value. The shape of plain JSON is null.
+
+_SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
+    "decimal": (Decimal, str, Decimal),
+    "datetime": (datetime, datetime.isoformat, datetime.fromisoformat),  # before date, which is its base class
+    "date": (date, date.isoformat, date.fromisoformat),
+    "time": (time_of_day, time_of_day.isoformat, time_of_day.fromisoformat),
+    "timedelta": (timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
+    "uuid": (UUID, str, UUID),
+    "bytes": ((bytes, bytearray), lambda data: base64.b64encode(data).decode(), base64.b64decode),
+}
+_CONTAINERS = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
+
+
+class _NotRun(TypeError):
+    """Says that a result contains work that has not run, or not ended."""
+
+    def __str__(self) -> str:
+        return (f"got a {self.args[0]} instead of a value, so its work may not have run; return the result of the "
+                "work, and use AsyncClient if it is asynchronous")
+
+
+def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
+    """Returns the response that stores the result of a function, and what the first call of once returns."""
+    if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
+        raise _NotRun(type(result).__name__)
+    try:
+        response = _encode_result(result)
+        return response, _stored_result({"response": response})
+    except _NotRun:
+        raise
+    except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
+        not_kept(error)
+        return _encode_response(200, [], None), result
+
+
+def _encode_result(result: Any) -> dict[str, Any]:
+    """Returns the response that stores a result, or raises an error if that is impossible."""
+    text, shape = _to_json(result)
+    headers = [("content-type", "application/json")]
+    if shape:
+        types = json.dumps(shape, separators=(",", ":"))
+        if len(types) > 1024:  # The shape of a long list repeats itself.
+            types = base64.b64encode(zlib.compress(types.encode())).decode()
+        headers.append(("Onced-Types", f"python {types}"))
+    return _encode_response(200, headers, text.encode())
+
+
+def _stored_result(stored: dict) -> Any:
+    """Returns the result of once in a replay."""
+    _, headers, body = _decode_response(stored["response"])
+    if body is None and _values(headers, "onced-erased"):
+        raise OncedError("response_not_kept", "the operation is done, but its result was erased")
+    if body is None:
+        raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
+                         "large or had a type that cannot be stored, such as the response of a framework")
+    language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
+    shape = None
+    if language == "python":
+        with contextlib.suppress(ValueError):
+            shape = json.loads(types if types.startswith(("[", '"')) else _decompress(base64.b64decode(types)))
+    return _restore(json.loads(body.decode()), shape)
+
+
+def _refuse_unloaded(lack: _Lack) -> None:
+    if lack.is_row:
+        raise TypeError(f"{lack} cannot be stored; load them first, for example with session.refresh after a commit")
+
+
+def _to_json(value: Any, on_lack: Callable[[_Lack], None] = _refuse_unloaded) -> tuple[str, Any]:
+    """Returns a value as JSON, and its shape. It calls on_lack for each model in it whose dump lacks fields."""
+    with contextlib.suppress(TypeError):
+        return json.dumps(value), None
+    unsupported: list[str | _Lack] = []
+    plain, shape = _flatten(value, unsupported)
+    for part in unsupported:
+        if isinstance(part, str):
+            raise TypeError(f"{part} cannot be stored as JSON")
+        on_lack(part)
+    return json.dumps(plain), shape
+
+
+def _flatten(value: Any, unsupported: list[str | _Lack], hashable: bool = False) -> tuple[Any, Any]:
+    """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value, None
+    if isinstance(value, timedelta) and abs(value.days) > 90_000:  # As a float, it would lose its microseconds.
+        unsupported.append("a timedelta of centuries")
+    for name, (kind, encode, _) in _SCALARS.items():
+        if isinstance(value, kind):
+            return encode(value), name
+    if isinstance(value, Mapping):
+        members, shapes = {}, []
+        for key, member in value.items():
+            key, key_shape = _flatten(key, unsupported, True)
+            key = key if isinstance(key, str) else json.dumps(key)
+            if key in members:
+                unsupported.append(f"the repeated key {key!r}")
+            members[key], shape = _flatten(member, unsupported)
+            shapes += [key_shape, shape]
+        return members, ["dict", *shapes] if any(shapes) else None
+    if isinstance(value, (list, tuple, set, frozenset)):
+        unordered = isinstance(value, (set, frozenset))
+        name = "frozenset" if isinstance(value, frozenset) else "set" if unordered else "tuple" if hashable else "list"
+        pairs = [_flatten(element, unsupported, name != "list") for element in value]
+        if unordered:  # The fingerprint of a request must be the same in every process.
+            pairs.sort(key=json.dumps)
+        shapes = [shape for _, shape in pairs]
+        return [plain for plain, _ in pairs], [name, *shapes] if name != "list" or any(shapes) else None
+    if isinstance(value, enum.Enum):
+        return _flatten(value.value, unsupported, hashable)
+    if isinstance(value, (Awaitable, Generator, AsyncGenerator, Future, map, filter)):
+        raise _NotRun(type(value).__name__)
+    if not hashable:
+        if dataclasses.is_dataclass(type(value)):
+            fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+            return _flatten(fields, unsupported)
+        for method in "model_dump", "to_dict":  # of pydantic, and of Stripe and other libraries
+            if hasattr(type(value), method):
+                return _flatten(_dump_model(value, method, unsupported), unsupported)
+    unsupported.append(f"a value of type {type(value).__name__}")
+    return None, None
+
+
+def _restore(plain: Any, shape: Any) -> Any:
+    """Reverses _flatten. A part whose shape is unknown or does not fit stays plain JSON."""
+    with contextlib.suppress(TypeError, ValueError, LookupError, ArithmeticError, AttributeError):
+        if isinstance(shape, str):
+            return _SCALARS[shape][2](plain)
+        if shape and shape[0] == "dict" and len(shape) == 1 + 2 * len(plain):
+            members = zip(plain.items(), shape[1::2], shape[2::2])
+            return {_restore_key(key, key_shape): _restore(value, value_shape)
+                    for (key, value), key_shape, value_shape in members}
+        if shape and isinstance(plain, list) and len(shape) == 1 + len(plain):
+            return _CONTAINERS[shape[0]](map(_restore, plain, shape[1:]))
+    return plain
+
+
+def _restore_key(key: str, shape: Any) -> Any:
+    """Restores the key of a dictionary. One that is not a string in JSON has been converted to JSON text."""
+    return _restore(json.loads(key) if shape == "timedelta" or isinstance(shape, list) else key, shape)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Warnings about parts of a request that its fingerprint misses. An error would break working programs.
+
+_warned: set[object] = set()
+
+
+def _warn_once(log: logging.Logger, subject: object, message: str) -> None:
+    if subject not in _warned:
+        _warned.add(subject)
+        log.warning("%s", message)
+
+
+def _request_json(request: Any, log: logging.Logger) -> str:
+    """Returns the text that the fingerprint of a request is made of, and warns of what that lacks."""
+    def warn(lack: _Lack) -> None:
+        _warn_once(log, lack, f"request has {lack}, so other values get the first result; pass a dict with all values that count")
+
+    text, _ = _to_json(request, warn)
+    with contextlib.suppress(Exception):  # A warning must not stop the call.
+        for part, _ in _dumped_parts(request):
+            if lost := _uncompared_names(part):
+                _warn_once(log, type(part), f"{lost!r:.200} of the {type(part).__name__} in request is not fully compared, so "
+                           "other values get the first result; pass a dict with all values that count")
+    return text
+
+
+def _uncompared_names(value: Any) -> list[str]:
+    """Returns the private attributes of a model of pydantic, or the repeated fields of a form."""
+    kind = type(value)
+    if issubclass(kind, Mapping) and hasattr(kind, "getlist"):
+        return [name for name in value if len(value.getlist(name)) > 1]
+    return list(value.__pydantic_private__ or ()) if _is_pydantic(kind) else []
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The warning about enums whose text differs between versions of Python.
+#
+# Python 3.11 has changed str for IntEnum and for flags, and format for enums that derive from str or int. A name made of
+# such a text changes with an upgrade, and a retry then misses its record. Using the value instead would do the same to
+# the records that exist, so only the application can make that change.
+
+
+def _text_for(what: str, value: Any, convert: Callable[[Any], str] = str, log: logging.Logger | None = None) -> str:
+    """Returns the text of a value that identifies records, and warns if that depends on the version of Python."""
+    text = convert(value)
+    kind = type(value)
+    if isinstance(value, enum.Enum) and _text_has_changed(kind, convert):
+        _warn_once(log or logging.getLogger("onced"), (what, kind),
+                   f"the {what} is a member of {kind.__name__}, whose text depends on Python's version, so retries can run "
+                   f"again after an upgrade; pass its .value, or keep its existing keys with the string {text!r}")
+    return text
+
+
+def _text_has_changed(kind: Any, convert: Callable[[Any], str]) -> bool:
+    has_changed = issubclass(kind, (enum.IntEnum, enum.Flag)) or convert is format and issubclass(kind, (str, int))
+    has_default_text = kind.__str__ in (enum.Enum.__str__, enum.Flag.__str__, enum.IntEnum.__str__)
+    is_of_django = hasattr(kind, "choices")  # Its text is always its value.
+    return has_changed and has_default_text and not is_of_django
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -694,7 +1113,7 @@ def _is_nobody(account: Any) -> bool:
 
 def _account_name(account: Any, log: logging.Logger | None = None) -> str:
     """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
-    name = str(account)
+    name = _text_for("account", account, str, log)
     if type(account) in (str, int) and " at 0x" not in name:
         return name
     vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
@@ -969,11 +1388,11 @@ class _NotingError:
 # Calls to the nodes.
 
 
-def _tls_context() -> ssl.SSLContext:
-    """Returns a context that trusts the authorities in the file that ONCED_CA names, or else those of the system."""
+def _read_authorities() -> str | None:
+    """Returns the certificates in the file that ONCED_CA names, or None for those of the system."""
     path = os.environ.get("ONCED_CA")
     if not path:
-        return ssl.create_default_context()
+        return None
     try:
         with open(path, "rb") as file:
             # Like the commands, accept UTF-16, indented lines, and files that were joined without a line break.
@@ -981,7 +1400,9 @@ def _tls_context() -> ssl.SSLContext:
         blocks = re.findall("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", text)
         if not blocks:
             raise ValueError(f"ONCED_CA: {path} contains no certificate in PEM")
-        return ssl.create_default_context(cadata="\n".join(blocks))
+        authorities = "\n".join(blocks)
+        ssl.create_default_context(cadata=authorities)  # refuses a damaged certificate
+        return authorities
     except OSError as error:
         raise ValueError(f"ONCED_CA: {error}") from error
 
@@ -995,13 +1416,17 @@ class _Node:
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or parts.username:
             raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
         self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
-        self.tls = _tls_context() if parts.scheme == "https" else None
+        self.tls = parts.scheme == "https"
+        self.authorities = _read_authorities() if self.tls else None
+        self.contexts = {}  # by _green_library, because one from before a patch creates sockets that block or fail
+        if self.tls:
+            self.context()  # Loading the authorities of the system takes too long for a call.
         host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
         self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
         self.alone_until = 0.0  # A batch has failed.
         self.watch: Any = None  # see _outage.py
         self.asked_at = 0.0  # since when a call with a wait has had no response
-        self.idle = []  # (process, time, connection)
+        self.idle = []  # (owner, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
 
@@ -1009,18 +1434,28 @@ class _Node:
         for _, _, connection in getattr(self, "idle", ()):
             connection.close()
 
+    def context(self) -> ssl.SSLContext:
+        green = _green_library()
+        if green not in self.contexts:
+            self.contexts[green] = ssl.create_default_context(cadata=self.authorities)
+        return self.contexts[green]
+
     def connect(self, timeout=2):
         """Returns an idle connection that the node has not closed, or a new one."""
-        while self.idle:
+        caller = _socket_owner()
+        for entry in self.idle[::-1]:
+            owner, since, connection = entry
+            if owner != caller:
+                continue
             try:
-                process, since, connection = self.idle.pop()
-            except IndexError:  # Another thread was faster.
-                break
-            if process == os.getpid() and time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
+                self.idle.remove(entry)
+            except ValueError:  # Another thread was faster.
+                continue
+            if time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
                 return connection
             connection.close()
         if self.tls:
-            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.tls)
+            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.context())
         else:
             connection = http.client.HTTPConnection(self.host, self.port, timeout=min(timeout, 2))
         connection.connect()
@@ -1043,7 +1478,7 @@ class _Node:
             connection.close()
         else:
             now = time.monotonic()
-            self.idle.append((os.getpid(), now, connection))
+            self.idle.append((_socket_owner(), now, connection))
             with contextlib.suppress(IndexError):  # Another thread can take the last connection.
                 while now - self.idle[0][1] > MAX_IDLE:
                     self.idle.pop(0)[2].close()
@@ -1052,11 +1487,12 @@ class _Node:
 
 def _is_open(sock) -> bool:
     """Reports whether an idle connection is open. There is nothing to read, not even the end."""
-    sock.settimeout(0)
+    sock.setblocking(False)  # After settimeout(0), the TLS sockets of eventlet still wait.
     try:
-        socket.socket.recv(sock, 1, socket.MSG_PEEK)
+        sock.recv(1)
     except OSError as error:
-        return isinstance(error, BlockingIOError)
+        sock.setblocking(True)
+        return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
     return False
 
 
@@ -1095,6 +1531,7 @@ def _path(key, call, scope) -> str:
         raise TypeError(f"the key is {key!r}; expected a string")
     escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
     path = f"/v1/keys/{escaped}/{call}".rstrip("/")
+    _text_for("scope", scope)
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
 
 
@@ -1188,6 +1625,8 @@ class _Member:
         return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
 
     def may_join(self) -> bool:
+        if _locks_block_greenlets():
+            return False  # Its wait could stop the greenlet that sends the batch.
         if self.may_wait and "answer" in (self.fields.get("pays") or ()):
             return False  # Its repetition would skip the node's pause before the next lookup.
         if type(self.scope) is not str or not isinstance(self.key, str):
@@ -1902,8 +2341,8 @@ class _Callbacks:
                 future.set_exception(error)
             _close_django_connections()
 
-        threading.Thread(target=run, name="onced-callback", daemon=True).start()
-        if not wait_for_all([future], limit).done:
+        threading.Thread(target=_run_in_thread, args=(run,), name="onced-callback", daemon=True).start()
+        if not _await_future(future, limit):
             self.overdue[subject] = future
             future.add_done_callback(lambda _: self.overdue.pop(subject, None))
             raise TimeoutError(f"the function did not return within {limit:g} seconds")
@@ -2708,147 +3147,6 @@ def _mark_if_declined(response: dict[str, Any], result: Any, declined: Callable[
     except Exception:
         log.exception("the function declined failed, so the result is stored as a success")
         return response
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Results of once.
-#
-# A result is stored as plain JSON, which every client can read. If it has other types, the header Onced-Types has their
-# shape: the name of a type, or a list with the name of a container and the shape of each element. A dictionary has two
-# elements for each member: the key and the value. The shape of plain JSON is null.
-
-_SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
-    "decimal": (Decimal, str, Decimal),
-    "datetime": (datetime, datetime.isoformat, datetime.fromisoformat),  # before date, which is its base class
-    "date": (date, date.isoformat, date.fromisoformat),
-    "time": (time_of_day, time_of_day.isoformat, time_of_day.fromisoformat),
-    "timedelta": (timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
-    "uuid": (UUID, str, UUID),
-    "bytes": ((bytes, bytearray), lambda data: base64.b64encode(data).decode(), base64.b64decode),
-}
-_CONTAINERS = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
-
-
-class _NotRun(TypeError):
-    """Says that a result contains work that has not run, or not ended."""
-
-    def __str__(self) -> str:
-        return (f"got a {self.args[0]} instead of a value, so its work may not have run; return the result of the "
-                "work, and use AsyncClient if it is asynchronous")
-
-
-def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
-    """Returns the response that stores the result of a function, and what the first call of once returns."""
-    if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
-        raise _NotRun(type(result).__name__)
-    try:
-        response = _encode_result(result)
-        return response, _stored_result({"response": response})
-    except _NotRun:
-        raise
-    except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
-        not_kept(error)
-        return _encode_response(200, [], None), result
-
-
-def _encode_result(result: Any) -> dict[str, Any]:
-    """Returns the response that stores a result, or raises an error if that is impossible."""
-    text, shape = _to_json(result)
-    headers = [("content-type", "application/json")]
-    if shape:
-        types = json.dumps(shape, separators=(",", ":"))
-        if len(types) > 1024:  # The shape of a long list repeats itself.
-            types = base64.b64encode(zlib.compress(types.encode())).decode()
-        headers.append(("Onced-Types", f"python {types}"))
-    return _encode_response(200, headers, text.encode())
-
-
-def _stored_result(stored: dict) -> Any:
-    """Returns the result of once in a replay."""
-    _, headers, body = _decode_response(stored["response"])
-    if body is None and _values(headers, "onced-erased"):
-        raise OncedError("response_not_kept", "the operation is done, but its result was erased")
-    if body is None:
-        raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
-                         "large or had a type that cannot be stored, such as the response of a framework")
-    language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
-    shape = None
-    if language == "python":
-        with contextlib.suppress(ValueError):
-            shape = json.loads(types if types.startswith(("[", '"')) else _decompress(base64.b64decode(types)))
-    return _restore(json.loads(body.decode()), shape)
-
-
-def _to_json(value: Any) -> tuple[str, Any]:
-    """Returns a value as JSON, and its shape."""
-    with contextlib.suppress(TypeError):
-        return json.dumps(value), None
-    unsupported: list[str] = []
-    plain, shape = _flatten(value, unsupported)
-    if unsupported:
-        raise TypeError(f"{unsupported[0]} cannot be stored as JSON")
-    return json.dumps(plain), shape
-
-
-def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tuple[Any, Any]:
-    """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
-    if value is None or isinstance(value, (str, int, float)):
-        return value, None
-    if isinstance(value, timedelta) and abs(value.days) > 90_000:  # As a float, it would lose its microseconds.
-        unsupported.append("a timedelta of centuries")
-    for name, (kind, encode, _) in _SCALARS.items():
-        if isinstance(value, kind):
-            return encode(value), name
-    if isinstance(value, Mapping):
-        members, shapes = {}, []
-        for key, member in value.items():
-            key, key_shape = _flatten(key, unsupported, True)
-            key = key if isinstance(key, str) else json.dumps(key)
-            if key in members:
-                unsupported.append(f"the repeated key {key!r}")
-            members[key], shape = _flatten(member, unsupported)
-            shapes += [key_shape, shape]
-        return members, ["dict", *shapes] if any(shapes) else None
-    if isinstance(value, (list, tuple, set, frozenset)):
-        unordered = isinstance(value, (set, frozenset))
-        name = "frozenset" if isinstance(value, frozenset) else "set" if unordered else "tuple" if hashable else "list"
-        pairs = [_flatten(element, unsupported, name != "list") for element in value]
-        if unordered:  # The fingerprint of a request must be the same in every process.
-            pairs.sort(key=json.dumps)
-        shapes = [shape for _, shape in pairs]
-        return [plain for plain, _ in pairs], [name, *shapes] if name != "list" or any(shapes) else None
-    if isinstance(value, enum.Enum):
-        return _flatten(value.value, unsupported, hashable)
-    if isinstance(value, (Awaitable, Generator, AsyncGenerator, Future, map, filter)):
-        raise _NotRun(type(value).__name__)
-    if not hashable:
-        if dataclasses.is_dataclass(type(value)):
-            fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-            return _flatten(fields, unsupported)
-        for method in "model_dump", "to_dict":  # of pydantic, and of Stripe and other libraries
-            if hasattr(type(value), method):
-                return _flatten(getattr(value, method)(), unsupported)
-    unsupported.append(f"a value of type {type(value).__name__}")
-    return None, None
-
-
-def _restore(plain: Any, shape: Any) -> Any:
-    """Reverses _flatten. A part whose shape is unknown or does not fit stays plain JSON."""
-    with contextlib.suppress(TypeError, ValueError, LookupError, ArithmeticError, AttributeError):
-        if isinstance(shape, str):
-            return _SCALARS[shape][2](plain)
-        if shape and shape[0] == "dict" and len(shape) == 1 + 2 * len(plain):
-            members = zip(plain.items(), shape[1::2], shape[2::2])
-            return {_restore_key(key, key_shape): _restore(value, value_shape)
-                    for (key, value), key_shape, value_shape in members}
-        if shape and isinstance(plain, list) and len(shape) == 1 + len(plain):
-            return _CONTAINERS[shape[0]](map(_restore, plain, shape[1:]))
-    return plain
-
-
-def _restore_key(key: str, shape: Any) -> Any:
-    """Restores the key of a dictionary. One that is not a string in JSON has been converted to JSON text."""
-    return _restore(json.loads(key) if shape == "timedelta" or isinstance(shape, list) else key, shape)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -3908,6 +4206,7 @@ class Step:
 
 
 def _step_key(seed: str, name: str) -> str:
+    name = _text_for("name of the step", name, format)
     return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
 
 
@@ -3925,7 +4224,7 @@ class _OperationWithSteps(_SettlingOperation):
         super().__init__(*arguments)
         self.options.pop("on_lapse", None)
         self.options["steps"] = True
-        self.changed = _freed_in_children(threading.Condition())  # guards the next four, and stopped
+        self.changed = _freed_in_children(_GreenCondition())  # guards the next four, and stopped
         self.names: set[str] = set()  # of the steps of this attempt
         self.running: list[str] = []
         self.unawaited: list[str] = []  # The handler has called astep, but not awaited it yet.
@@ -4995,7 +5294,7 @@ class _Polling:
         for asked in result.get("questions") or ():
             if self.closed or not self.turn:
                 break
-            running.append(threading.Thread(target=self.answer, args=(asked,), name="onced-lookups", daemon=True))
+            running.append(threading.Thread(target=_run_in_thread, args=(self.answer, asked), name="onced-lookups", daemon=True))
             with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
                 running[-1].start()
         return max(float(_seconds("poll_after", result["poll_after"])), 0.01)
@@ -5278,7 +5577,7 @@ class _Registration(_Polling):
             return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
-        if _is_nobody(account) or _account_name(account).strip() in ("", "None"):
+        if _is_nobody(account) or _account_name(account, self.client.log).strip() in ("", "None"):
             raise OncedError("unauthenticated", "nothing was started, because the call has no account")
         if key is None or key == "":
             raise OncedError("idempotency_key_required", "nothing was started, because the call has no idempotency key")
@@ -5316,7 +5615,7 @@ class _Registration(_Polling):
             if attempt.loop:
                 context.run(asyncio.run_coroutine_threadsafe, _resume_in_loop(attempt), attempt.loop)
             else:
-                threading.Thread(target=context.run, args=(_resume_in_thread, attempt), name="onced-resume",
+                threading.Thread(target=_run_in_thread, args=(context.run, _resume_in_thread, attempt), name="onced-resume",
                                  daemon=True).start()
         except RuntimeError as error:  # The loop is closed, or the process has too many threads.
             attempt.interrupt(error)
@@ -5489,47 +5788,6 @@ def _should_log(error: OncedError) -> bool:
         return True
     last, _refusal_logged_at[0] = _refusal_logged_at[0], int(time.monotonic())
     return last != _refusal_logged_at[0]
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# The warning about parts of a request that its fingerprint misses. An error would break working programs.
-
-_warned_types: set[type] = set()
-
-
-def _request_json(request: Any, log: logging.Logger) -> str:
-    """Returns the text that the fingerprint of a request is made of, and warns of what that lacks."""
-    text, _ = _to_json(request)
-    _warn_of_uncompared(request, log)
-    return text
-
-
-def _warn_of_uncompared(request: Any, log: logging.Logger) -> None:
-    """Logs the private attributes of pydantic's models, and the repeated fields of forms, once for each type."""
-    pending = [request]
-    seen: dict[int, Any] = {}  # It keeps the values, so that their IDs are not reused.
-    while pending:
-        value = pending.pop()
-        if id(value) in seen:
-            continue
-        seen[id(value)] = value
-        kind = type(value)
-        lost = []
-        if isinstance(value, (list, tuple)):
-            pending += value
-        elif isinstance(value, Mapping):
-            pending += value.values()
-            if hasattr(kind, "getlist"):
-                lost = [name for name in value if len(kind.getlist(value, name)) > 1]
-        elif hasattr(kind, "__pydantic_private__"):
-            pending += [getattr(value, name, None) for name, field in kind.model_fields.items() if not field.exclude]
-            lost = list(value.__pydantic_private__ or ())
-        else:
-            pending += [getattr(value, name, None) for name in getattr(kind, "__dataclass_fields__", ())]
-        if lost and kind not in _warned_types:
-            _warned_types.add(kind)
-            log.warning("%.200r of the %s in request is not fully compared, so other values get the first result; "
-                        "pass a dict with all values that count", lost, kind.__name__)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -5717,7 +5975,7 @@ class _Labeler:
         guards = [guard for option in ("once_per", "one_at_a_time") if (guard := _guard_of(option, options[option]))]
         self.unnamed = route if any(not guard.name for guard in guards) else None
         is_vague = route.can_be_several({guard.label for guard in guards})
-        default = None if is_vague else f"{scope} {route.template()}".lstrip()
+        default = None if is_vague else f"{_text_for('scope', scope, format, log)} {route.template()}".lstrip()
         self.guards = _named_guards(options, default, "the pattern can match several routes, such as a payment and its refund")
         for option, guard in self.guards.items():
             if not self.function and guard.label not in route.placeholders():
@@ -6587,7 +6845,7 @@ class _Observer:
 
     def wait(self, event: threading.Event) -> None:
         """Waits briefly, unless the cluster is known to be slow."""
-        if not self.stalled and not event.wait(_MAX_OBSERVE_DELAY):
+        if not self.stalled and not _await_green(event.wait, _MAX_OBSERVE_DELAY):
             self.stalled = True
 
 
@@ -6658,7 +6916,7 @@ class _Observation:
         """Leaves the key to an inner middleware that protects the request."""
         if self.has_key_of(other):
             self.end("not-executed")
-            self.done.wait(CALL_TIMEOUT)
+            _await_green(self.done.wait, CALL_TIMEOUT)
         self.may_release = False  # Only the inner one sees the exceptions.
 
     def reserve(self) -> None:
@@ -7067,7 +7325,7 @@ class _Middleware:
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         if key:
-            scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+            scope = f"{_text_for('scope', scope, format, log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
@@ -7256,7 +7514,7 @@ class _Middleware:
         """Returns the name of the account that the account function has returned."""
         try:
             if not _is_nobody(account):
-                return _account_name(account)
+                return _account_name(account, self.log)
         except TypeError as error:
             self.log.error("a request was refused, because the account function is wrong: %s", error)
             raise OncedError("unavailable", "the account could not be determined, so nothing was started",

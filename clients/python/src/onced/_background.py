@@ -16,6 +16,8 @@ import time
 import weakref
 from typing import Any
 
+from ._hosts import _run_in_thread
+
 
 class _Renewals:
     """Renews the leases of all operations in this process. One thread waits for the next renewal. Each renewal has its
@@ -116,7 +118,7 @@ _threads: contextvars.ContextVar = contextvars.ContextVar("onced_threads", defau
 
 def _in_background(function, *args, daemon=False):
     """Runs a function in a thread. Unless it is a daemon, the process does not end before it."""
-    thread = threading.Thread(target=function, args=args, name="onced-background", daemon=daemon)
+    thread = threading.Thread(target=_run_in_thread, args=(function, *args), name="onced-background", daemon=daemon)
     try:
         thread.start()
     except RuntimeError:  # The process is ending, or has too many threads.

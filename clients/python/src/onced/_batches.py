@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from ._background import _in_background
 from ._durations import _seconds
 from ._errors import OncedError
+from ._greenlets import _locks_block_greenlets
 from ._keys import _account_name, tenant_of
 from ._transport import _encode_fields, _error_of, _Node
 
@@ -86,6 +87,8 @@ class _Member:
         return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
 
     def may_join(self) -> bool:
+        if _locks_block_greenlets():
+            return False  # Its wait could stop the greenlet that sends the batch.
         if self.may_wait and "answer" in (self.fields.get("pays") or ()):
             return False  # Its repetition would skip the node's pause before the next lookup.
         if type(self.scope) is not str or not isinstance(self.key, str):

@@ -11,10 +11,12 @@ import contextvars
 import inspect
 import threading
 from collections.abc import Callable, Hashable
-from concurrent.futures import Future, wait as wait_for_all
+from concurrent.futures import Future
 from typing import Any
 
 from ._background import _awaited
+from ._greenlets import _await_future
+from ._hosts import _run_in_thread
 from ._transactions import _close_django_connections
 
 _MAX_OVERDUE = 100  # calls of one kind that still occupy a thread after their time limit
@@ -66,8 +68,8 @@ class _Callbacks:
                 future.set_exception(error)
             _close_django_connections()
 
-        threading.Thread(target=run, name="onced-callback", daemon=True).start()
-        if not wait_for_all([future], limit).done:
+        threading.Thread(target=_run_in_thread, args=(run,), name="onced-callback", daemon=True).start()
+        if not _await_future(future, limit):
             self.overdue[subject] = future
             future.add_done_callback(lambda _: self.overdue.pop(subject, None))
             raise TimeoutError(f"the function did not return within {limit:g} seconds")

@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from typing import Any
 from uuid import UUID
 
+from ._enums import _text_for
 from ._errors import OncedError
 from ._fingerprint import _base64url
 
@@ -29,7 +30,7 @@ def _is_nobody(account: Any) -> bool:
 
 def _account_name(account: Any, log: logging.Logger | None = None) -> str:
     """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
-    name = str(account)
+    name = _text_for("account", account, str, log)
     if type(account) in (str, int) and " at 0x" not in name:
         return name
     vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from ._enums import _text_for
 from ._errors import OncedError, _GuardInside
 from ._labels import Guard, _guard_of, _invalid_label, _label_fields, _named_guards
 from ._orders import Pays, _MAX_ORDER_PARTS, _check_pays, _invalid_order, _parts_of
@@ -44,7 +45,7 @@ class _Labeler:
         guards = [guard for option in ("once_per", "one_at_a_time") if (guard := _guard_of(option, options[option]))]
         self.unnamed = route if any(not guard.name for guard in guards) else None
         is_vague = route.can_be_several({guard.label for guard in guards})
-        default = None if is_vague else f"{scope} {route.template()}".lstrip()
+        default = None if is_vague else f"{_text_for('scope', scope, format, log)} {route.template()}".lstrip()
         self.guards = _named_guards(options, default, "the pattern can match several routes, such as a payment and its refund")
         for option, guard in self.guards.items():
             if not self.function and guard.label not in route.placeholders():

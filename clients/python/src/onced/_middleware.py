@@ -14,6 +14,7 @@ from urllib.parse import quote, unquote
 from ._client import AsyncClient, Client
 from ._declines import _declines, _marks, _only_mark, _passed_marks
 from ._durations import _in_seconds, _seconds
+from ._enums import _text_for
 from ._errors import OncedError, _GuardInside, _Unprotected, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks, _unhookable_frameworks
@@ -154,7 +155,7 @@ class _Middleware:
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         if key:
-            scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+            scope = f"{_text_for('scope', scope, format, log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
@@ -343,7 +344,7 @@ class _Middleware:
         """Returns the name of the account that the account function has returned."""
         try:
             if not _is_nobody(account):
-                return _account_name(account)
+                return _account_name(account, self.log)
         except TypeError as error:
             self.log.error("a request was refused, because the account function is wrong: %s", error)
             raise OncedError("unavailable", "the account could not be determined, so nothing was started",

@@ -24,6 +24,7 @@ from ._declines import _check_declined
 from ._durations import _in_seconds
 from ._errors import OncedError
 from ._forks import _follow_celery, _is_loading_celery
+from ._hosts import _run_in_thread
 from ._input import _input_text
 from ._keys import _account_name, _is_nobody, _text_of_id
 from ._labels import _named_guards
@@ -151,7 +152,7 @@ class _Registration(_Polling):
             return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
-        if _is_nobody(account) or _account_name(account).strip() in ("", "None"):
+        if _is_nobody(account) or _account_name(account, self.client.log).strip() in ("", "None"):
             raise OncedError("unauthenticated", "nothing was started, because the call has no account")
         if key is None or key == "":
             raise OncedError("idempotency_key_required", "nothing was started, because the call has no idempotency key")
@@ -189,7 +190,7 @@ class _Registration(_Polling):
             if attempt.loop:
                 context.run(asyncio.run_coroutine_threadsafe, _resume_in_loop(attempt), attempt.loop)
             else:
-                threading.Thread(target=context.run, args=(_resume_in_thread, attempt), name="onced-resume",
+                threading.Thread(target=_run_in_thread, args=(context.run, _resume_in_thread, attempt), name="onced-resume",
                                  daemon=True).start()
         except RuntimeError as error:  # The loop is closed, or the process has too many threads.
             attempt.interrupt(error)

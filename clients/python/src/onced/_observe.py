@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from ._background import _in_background, _shared
 from ._client import Client
 from ._errors import OncedError, _Unprotected
+from ._greenlets import _await_green
 from ._hooks import _Watch, _current, _install_hooks
 from ._keys import parse_key
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
@@ -56,7 +57,7 @@ class _Observer:
 
     def wait(self, event: threading.Event) -> None:
         """Waits briefly, unless the cluster is known to be slow."""
-        if not self.stalled and not event.wait(_MAX_OBSERVE_DELAY):
+        if not self.stalled and not _await_green(event.wait, _MAX_OBSERVE_DELAY):
             self.stalled = True
 
 
@@ -127,7 +128,7 @@ class _Observation:
         """Leaves the key to an inner middleware that protects the request."""
         if self.has_key_of(other):
             self.end("not-executed")
-            self.done.wait(CALL_TIMEOUT)
+            _await_green(self.done.wait, CALL_TIMEOUT)
         self.may_release = False  # Only the inner one sees the exceptions.
 
     def reserve(self) -> None:

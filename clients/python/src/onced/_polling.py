@@ -15,6 +15,7 @@ from ._callbacks import _Callbacks, _running_loop
 from ._durations import _seconds
 from ._errors import OncedError
 from ._forks import _follow_forks, _is_preloading, _may_be_supervisor
+from ._hosts import _run_in_thread
 from ._limits import CALL_TIMEOUT
 from ._lookups import Question, _Finder, _check_name
 from ._reloads import _Origin
@@ -163,7 +164,7 @@ class _Polling:
         for asked in result.get("questions") or ():
             if self.closed or not self.turn:
                 break
-            running.append(threading.Thread(target=self.answer, args=(asked,), name="onced-lookups", daemon=True))
+            running.append(threading.Thread(target=_run_in_thread, args=(self.answer, asked), name="onced-lookups", daemon=True))
             with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
                 running[-1].start()
         return max(float(_seconds("poll_after", result["poll_after"])), 0.01)

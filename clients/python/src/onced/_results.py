@@ -24,6 +24,7 @@ from typing import Any
 from uuid import UUID
 
 from ._errors import OncedError
+from ._models import _dump_model, _Lack
 from ._responses import _decode_response, _decompress, _encode_response, _values
 
 _SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
@@ -88,18 +89,25 @@ def _stored_result(stored: dict) -> Any:
     return _restore(json.loads(body.decode()), shape)
 
 
-def _to_json(value: Any) -> tuple[str, Any]:
-    """Returns a value as JSON, and its shape."""
+def _refuse_unloaded(lack: _Lack) -> None:
+    if lack.is_row:
+        raise TypeError(f"{lack} cannot be stored; load them first, for example with session.refresh after a commit")
+
+
+def _to_json(value: Any, on_lack: Callable[[_Lack], None] = _refuse_unloaded) -> tuple[str, Any]:
+    """Returns a value as JSON, and its shape. It calls on_lack for each model in it whose dump lacks fields."""
     with contextlib.suppress(TypeError):
         return json.dumps(value), None
-    unsupported: list[str] = []
+    unsupported: list[str | _Lack] = []
     plain, shape = _flatten(value, unsupported)
-    if unsupported:
-        raise TypeError(f"{unsupported[0]} cannot be stored as JSON")
+    for part in unsupported:
+        if isinstance(part, str):
+            raise TypeError(f"{part} cannot be stored as JSON")
+        on_lack(part)
     return json.dumps(plain), shape
 
 
-def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tuple[Any, Any]:
+def _flatten(value: Any, unsupported: list[str | _Lack], hashable: bool = False) -> tuple[Any, Any]:
     """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
     if value is None or isinstance(value, (str, int, float)):
         return value, None
@@ -136,7 +144,7 @@ def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tupl
             return _flatten(fields, unsupported)
         for method in "model_dump", "to_dict":  # of pydantic, and of Stripe and other libraries
             if hasattr(type(value), method):
-                return _flatten(getattr(value, method)(), unsupported)
+                return _flatten(_dump_model(value, method, unsupported), unsupported)
     unsupported.append(f"a value of type {type(value).__name__}")
     return None, None
 

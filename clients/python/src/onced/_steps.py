@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import inspect
-import threading
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -18,8 +17,10 @@ from uuid import UUID
 
 from ._background import _shared
 from ._callbacks import _loop, _running_loop
+from ._enums import _text_for
 from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._forks import _freed_in_children
+from ._greenlets import _GreenCondition
 from ._limits import CALL_TIMEOUT
 from ._lookups import Question, _Finder, _check_name, _encode_found_step
 from ._nesting import _NotingError
@@ -50,6 +51,7 @@ class Step:
 
 
 def _step_key(seed: str, name: str) -> str:
+    name = _text_for("name of the step", name, format)
     return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
 
 
@@ -67,7 +69,7 @@ class _OperationWithSteps(_SettlingOperation):
         super().__init__(*arguments)
         self.options.pop("on_lapse", None)
         self.options["steps"] = True
-        self.changed = _freed_in_children(threading.Condition())  # guards the next four, and stopped
+        self.changed = _freed_in_children(_GreenCondition())  # guards the next four, and stopped
         self.names: set[str] = set()  # of the steps of this attempt
         self.running: list[str] = []
         self.unawaited: list[str] = []  # The handler has called astep, but not awaited it yet.

@@ -7,7 +7,6 @@ import http.client
 import json
 import os
 import re
-import socket
 import ssl
 import time
 from datetime import datetime
@@ -15,17 +14,19 @@ from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._durations import _DURATIONS, _seconds
+from ._enums import _text_for
 from ._errors import CODES, OncedError
 from ._exchange import _Incoming, _request_bytes
+from ._greenlets import _green_library, _socket_owner
 from ._limits import MAX_IDLE
 from ._nesting import _is_nested
 
 
-def _tls_context() -> ssl.SSLContext:
-    """Returns a context that trusts the authorities in the file that ONCED_CA names, or else those of the system."""
+def _read_authorities() -> str | None:
+    """Returns the certificates in the file that ONCED_CA names, or None for those of the system."""
     path = os.environ.get("ONCED_CA")
     if not path:
-        return ssl.create_default_context()
+        return None
     try:
         with open(path, "rb") as file:
             # Like the commands, accept UTF-16, indented lines, and files that were joined without a line break.
@@ -33,7 +34,9 @@ def _tls_context() -> ssl.SSLContext:
         blocks = re.findall("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", text)
         if not blocks:
             raise ValueError(f"ONCED_CA: {path} contains no certificate in PEM")
-        return ssl.create_default_context(cadata="\n".join(blocks))
+        authorities = "\n".join(blocks)
+        ssl.create_default_context(cadata=authorities)  # refuses a damaged certificate
+        return authorities
     except OSError as error:
         raise ValueError(f"ONCED_CA: {error}") from error
 
@@ -47,13 +50,17 @@ class _Node:
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or parts.username:
             raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
         self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
-        self.tls = _tls_context() if parts.scheme == "https" else None
+        self.tls = parts.scheme == "https"
+        self.authorities = _read_authorities() if self.tls else None
+        self.contexts = {}  # by _green_library, because one from before a patch creates sockets that block or fail
+        if self.tls:
+            self.context()  # Loading the authorities of the system takes too long for a call.
         host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
         self.authority = f"{host}:{self.port}".removesuffix(":443" if self.tls else ":80")
         self.alone_until = 0.0  # A batch has failed.
         self.watch: Any = None  # see _outage.py
         self.asked_at = 0.0  # since when a call with a wait has had no response
-        self.idle = []  # (process, time, connection)
+        self.idle = []  # (owner, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
 
@@ -61,18 +68,28 @@ class _Node:
         for _, _, connection in getattr(self, "idle", ()):
             connection.close()
 
+    def context(self) -> ssl.SSLContext:
+        green = _green_library()
+        if green not in self.contexts:
+            self.contexts[green] = ssl.create_default_context(cadata=self.authorities)
+        return self.contexts[green]
+
     def connect(self, timeout=2):
         """Returns an idle connection that the node has not closed, or a new one."""
-        while self.idle:
+        caller = _socket_owner()
+        for entry in self.idle[::-1]:
+            owner, since, connection = entry
+            if owner != caller:
+                continue
             try:
-                process, since, connection = self.idle.pop()
-            except IndexError:  # Another thread was faster.
-                break
-            if process == os.getpid() and time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
+                self.idle.remove(entry)
+            except ValueError:  # Another thread was faster.
+                continue
+            if time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
                 return connection
             connection.close()
         if self.tls:
-            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.tls)
+            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.context())
         else:
             connection = http.client.HTTPConnection(self.host, self.port, timeout=min(timeout, 2))
         connection.connect()
@@ -95,7 +112,7 @@ class _Node:
             connection.close()
         else:
             now = time.monotonic()
-            self.idle.append((os.getpid(), now, connection))
+            self.idle.append((_socket_owner(), now, connection))
             with contextlib.suppress(IndexError):  # Another thread can take the last connection.
                 while now - self.idle[0][1] > MAX_IDLE:
                     self.idle.pop(0)[2].close()
@@ -104,11 +121,12 @@ class _Node:
 
 def _is_open(sock) -> bool:
     """Reports whether an idle connection is open. There is nothing to read, not even the end."""
-    sock.settimeout(0)
+    sock.setblocking(False)  # After settimeout(0), the TLS sockets of eventlet still wait.
     try:
-        socket.socket.recv(sock, 1, socket.MSG_PEEK)
+        sock.recv(1)
     except OSError as error:
-        return isinstance(error, BlockingIOError)
+        sock.setblocking(True)
+        return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
     return False
 
 
@@ -147,6 +165,7 @@ def _path(key, call, scope) -> str:
         raise TypeError(f"the key is {key!r}; expected a string")
     escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
     path = f"/v1/keys/{escaped}/{call}".rstrip("/")
+    _text_for("scope", scope)
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
 
 
