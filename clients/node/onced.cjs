@@ -388,6 +388,22 @@ function parseObject(bytes) {
 
 const titleCase = memoize(name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase()))
 
+// ---- detached.cjs ---------------------------------------------------------------------------------------------------
+//
+// Work that serves many requests, such as a batch or a report, belongs to none of them. A tracer must not find it in the
+// context of the request that has started it, and it must not keep that context alive.
+
+// A resource inherits the stores of all AsyncLocalStorages, and this file can be loaded during a request. Node.js has no
+// function that leaves all of them, so their properties are cleared. These have one name before Node.js 24, and another
+// one since then.
+const emptyContext = new AsyncResource('onced')
+for (const symbol of Object.getOwnPropertySymbols(emptyContext)) {
+  if (['kResourceStore', 'context_frame'].includes(String(symbol.description))) Reflect.set(emptyContext, symbol, undefined)
+}
+
+/** @type {<T>(work: () => T) => T} runs a function, and all that it starts, outside of any request */
+const detached = work => emptyContext.runInAsyncScope(work)
+
 // ---- features.cjs ---------------------------------------------------------------------------------------------------
 //
 // Checks that the options for lookups, steps, and payments are safe together.
@@ -845,9 +861,6 @@ const resumePolling = { noun: 'operation', slots: 16, firstPause: 1000, maxPause
 /** @type {Set<Registration>} the open ones of all copies of this file in the process */
 const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
 
-/** An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see. */
-const startupContext = new AsyncResource('onced')
-
 /**
  * Starts to answer the questions for a lookup's name.
  * @param {Backend} client
@@ -879,7 +892,7 @@ const joinShutdown = () => delayServers(() => {
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
 function registerResumes(poller) {
   joinShutdown()
-  return startupContext.runInAsyncScope(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
+  return startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling)
 }
 
 /** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
@@ -910,7 +923,7 @@ function startPoller(poller, polling) {
   for (const other of replaced) Object.assign(other, { replacedBy: registration }).stop?.()
   registration.owners.add(registration).add(client)
   registrations.add(registration)
-  if (poller.polls !== false) poll(registration, polling, controller.signal)
+  if (poller.polls !== false) detached(() => poll(registration, polling, controller.signal))
   return registration
 }
 
@@ -1402,9 +1415,6 @@ const minBatchedTimeout = 2000 // A call with a shorter timeout or lease cannot 
 const maxMembers = 100
 const maxBatchSize = 64 << 10
 
-/** A batch belongs to none of its callers, so a tracer must not find it in the context of the first one. */
-const batchContext = new AsyncResource('onced.batch')
-
 class Batches {
   inFlight = 0 // the client's calls that a batch or a node has not answered yet
   /** @type {Lane} */
@@ -1449,7 +1459,7 @@ class Batches {
     const lane = op === 'reserve' ? this.#reserves : this.#holders
     const batch = lane.open ??= { cluster, members: [], size: 0, began: performance.now() }
     const { members } = batch
-    if (members.length === 0) batchContext.runInAsyncScope(() => this.#gather(lane, batch))
+    if (members.length === 0) detached(() => this.#gather(lane, batch))
     if (members.some(member => member.key === key)) return
     this.inFlight++
     return new Promise(resolve => {
@@ -7029,10 +7039,10 @@ class Tally {
   }
 
   #reportAfter(delay, repeats = true) {
-    setTimeout(async () => {
+    detached(() => setTimeout(async () => {
       await this.#report().catch(error => this.#client.log.error('onced: reporting observed requests failed:', error))
       if (repeats) this.#reportAfter(reportInterval)
-    }, delay).unref()
+    }, delay)).unref()
   }
 
   /**
@@ -7662,10 +7672,10 @@ class Warnings {
   /** @param {number} delay */
   #reportAfter(delay) {
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => {
+    this.#timer = detached(() => setTimeout(() => {
       this.#timer = undefined
       if (!this.#closed.signal.aborted) this.#report()
-    }, delay).unref()
+    }, delay)).unref()
   }
 
   /** Sends the warnings separately, because older nodes refuse them. A failure is not logged, because its content is. */
@@ -7939,4 +7949,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.50169b09854af13f')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.544ddf0b20494fb3')] ??= module.exports

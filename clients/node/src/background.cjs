@@ -3,8 +3,8 @@
 // The node hands each question to one of the processes that poll with the name and the scope of its record.
 'use strict'
 
-const { AsyncResource } = require('node:async_hooks')
 const { setMaxListeners } = require('node:events')
+const { detached } = require('./detached.cjs')
 const { checkName } = require('./features.cjs')
 const { hasProtected, isSupervisor } = require('./hosting.cjs')
 const { sleep } = require('./limits.cjs')
@@ -39,9 +39,6 @@ const resumePolling = { noun: 'operation', slots: 16, firstPause: 1000, maxPause
 /** @type {Set<Registration>} the open ones of all copies of this file in the process */
 const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
 
-/** An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see. */
-const startupContext = new AsyncResource('onced')
-
 /**
  * Starts to answer the questions for a lookup's name.
  * @param {Backend} client
@@ -73,7 +70,7 @@ const joinShutdown = () => delayServers(() => {
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
 function registerResumes(poller) {
   joinShutdown()
-  return startupContext.runInAsyncScope(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
+  return startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling)
 }
 
 /** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
@@ -104,7 +101,7 @@ function startPoller(poller, polling) {
   for (const other of replaced) Object.assign(other, { replacedBy: registration }).stop?.()
   registration.owners.add(registration).add(client)
   registrations.add(registration)
-  if (poller.polls !== false) poll(registration, polling, controller.signal)
+  if (poller.polls !== false) detached(() => poll(registration, polling, controller.signal))
   return registration
 }
 

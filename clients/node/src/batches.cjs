@@ -4,9 +4,9 @@
 // sent again from here.
 'use strict'
 
-const { AsyncResource } = require('node:async_hooks')
 const { scheduler } = require('node:timers/promises')
 const { accountOf, errorOf, tenantOf } = require('./api.cjs')
+const { detached } = require('./detached.cjs')
 const { within } = require('./limits.cjs')
 const { refusalReason, turnedAway } = require('./outage.cjs')
 
@@ -21,9 +21,6 @@ const batchPause = 5000 // for which all calls are sent alone after a batch has 
 const minBatchedTimeout = 2000 // A call with a shorter timeout or lease cannot afford a batch that fails.
 const maxMembers = 100
 const maxBatchSize = 64 << 10
-
-/** A batch belongs to none of its callers, so a tracer must not find it in the context of the first one. */
-const batchContext = new AsyncResource('onced.batch')
 
 class Batches {
   inFlight = 0 // the client's calls that a batch or a node has not answered yet
@@ -69,7 +66,7 @@ class Batches {
     const lane = op === 'reserve' ? this.#reserves : this.#holders
     const batch = lane.open ??= { cluster, members: [], size: 0, began: performance.now() }
     const { members } = batch
-    if (members.length === 0) batchContext.runInAsyncScope(() => this.#gather(lane, batch))
+    if (members.length === 0) detached(() => this.#gather(lane, batch))
     if (members.some(member => member.key === key)) return
     this.inFlight++
     return new Promise(resolve => {

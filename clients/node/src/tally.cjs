@@ -1,6 +1,7 @@
 // Counts observed requests.
 'use strict'
 
+const { detached } = require('./detached.cjs')
 const { sendLastReports, tallies } = require('./shutdown.cjs')
 
 const reportInterval = 10_000
@@ -46,10 +47,10 @@ class Tally {
   }
 
   #reportAfter(delay, repeats = true) {
-    setTimeout(async () => {
+    detached(() => setTimeout(async () => {
       await this.#report().catch(error => this.#client.log.error('onced: reporting observed requests failed:', error))
       if (repeats) this.#reportAfter(reportInterval)
-    }, delay).unref()
+    }, delay)).unref()
   }
 
   /**

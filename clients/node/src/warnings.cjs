@@ -1,6 +1,7 @@
 // Mistakes that leave requests unprotected, but cannot be refused. They go to the log, and to the status of the cluster.
 'use strict'
 
+const { detached } = require('./detached.cjs')
 const { RequestNames } = require('./names.cjs')
 
 /** @import { Log } from './types.cjs' */
@@ -79,10 +80,10 @@ class Warnings {
   /** @param {number} delay */
   #reportAfter(delay) {
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => {
+    this.#timer = detached(() => setTimeout(() => {
       this.#timer = undefined
       if (!this.#closed.signal.aborted) this.#report()
-    }, delay).unref()
+    }, delay)).unref()
   }
 
   /** Sends the warnings separately, because older nodes refuse them. A failure is not logged, because its content is. */
