@@ -21,6 +21,7 @@ final class Onced {
     public function __construct(private array $nodes, private string $clusterId, private string $token, private ?string $caFile = null) {
         self::check($nodes && !preg_grep('~^https?://\S+$~D', $nodes, PREG_GREP_INVERT), 'each node must be a URL');
         self::check($clusterId && !preg_match('/\s/', $clusterId . $token), 'the cluster ID is missing, or it or the token has white space');
+        self::check((bool) ini_get('allow_url_fopen'), 'this client needs allow_url_fopen=1 in php.ini');
     }
 
     /**
