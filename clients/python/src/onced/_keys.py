@@ -6,12 +6,14 @@ import base64
 import functools
 import hashlib
 import inspect
+import logging
 import re
 from collections.abc import Awaitable, Iterator, Mapping
 from concurrent.futures import Future
 from typing import Any
 from uuid import UUID
 
+from ._enums import _text_for
 from ._errors import OncedError
 from ._fingerprint import _base64url
 
@@ -26,9 +28,9 @@ def _is_nobody(account: Any) -> bool:
     return account is False or account in (None, "") or _is_anonymous(account)
 
 
-def _account_name(account: Any) -> str:
+def _account_name(account: Any, log: logging.Logger | None = None) -> str:
     """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
-    name = str(account)
+    name = _text_for("account", account, str, log)
     if type(account) in (str, int) and " at 0x" not in name:
         return name
     vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
