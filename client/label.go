@@ -100,7 +100,7 @@ func textOf(v reflect.Value) (string, error) {
 	case v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface:
 		return textOf(v.Elem())
 	case v.Kind() == reflect.String:
-		return v.String(), nil
+		return strings.Clone(v.String()), nil
 	case v.CanInt():
 		return strconv.FormatInt(v.Int(), 10), nil
 	case v.CanUint():

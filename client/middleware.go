@@ -31,6 +31,11 @@ import (
 // router, looks like any other response. If such an error can follow the operation, respond with a 5xx, or set the header
 // Onced-Outcome to unknown.
 //
+// In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted in it. Their adapters for middleware can hide
+// the response. Behind one, the outcome is unknown if the handler writes nothing, for example because it returns an error.
+// Fiber's adaptor.HTTPMiddleware is refused with a 503. A handwritten adapter for Gin may lack its call of Abort, so the
+// middleware panics with http.ErrAbortHandler after it has sent a replay or a refusal.
+//
 // The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route. Unless
 // options.Methods is set, they also show requests such as a PUT that have a key, but pass without protection.
 //
@@ -47,16 +52,18 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 		panic("client: Middleware: " + err.Error())
 	}
 	m.watchPatterns()
-	handle := m.protect
+	handle := (*operation).protect
 	if m.Mode == Observe {
 		handle = newObserver(m).observe
 	}
 	return func(next http.Handler) http.Handler {
 		m.noteHandler(next)
+		adapter := findAdapter(next)
 		var first sync.Once // A service can add its routes after this call.
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			o := &operation{middleware: m, w: w, r: r, adapter: adapter}
 			if !slices.Contains(m.Methods, strings.ToUpper(r.Method)) {
-				m.passOtherMethod(w, r, next)
+				o.passOtherMethod(next)
 				return
 			}
 			claim(r.Context())
@@ -65,7 +72,7 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 				m.passWithoutKey(w, r, next)
 				return
 			}
-			handle(w, r, next)
+			handle(o, next)
 		})
 	}
 }
@@ -80,18 +87,21 @@ type middleware struct {
 	choseMethods bool // Methods is not the default, so other methods pass on purpose
 	warnOfGet    sync.Once
 
+	adapterWarning sync.Once
+
 	answerer     *protect.Answerer // nil unless lookups are used
 	lookupScopes []string          // the scopes of the records that it is responsible for
 }
 
 // passOtherMethod runs the handler for a method that is not protected.
-func (m *middleware) passOtherMethod(w http.ResponseWriter, r *http.Request, next http.Handler) {
-	if m.escapesGuard(r, next) {
-		(&operation{w: w, r: r}).reject(m.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", r.Method)))
+func (o *operation) passOtherMethod(next http.Handler) {
+	if o.escapesGuard(o.r, next) {
+		o.reject(o.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", o.r.Method)))
+		o.stopGin()
 		return
 	}
-	m.checkGetRoute(r, next)
-	m.passAndCount(w, r, next)
+	o.checkGetRoute(o.r, next)
+	o.passAndCount(o.w, o.r, next)
 }
 
 // passWithoutKey runs the handler without protection.
@@ -107,6 +117,7 @@ type operation struct {
 	*middleware
 	w           http.ResponseWriter
 	r           *http.Request
+	adapter     adapter
 	account     string
 	id          onced.ID
 	fingerprint string
@@ -142,9 +153,17 @@ func ReservationOf(ctx context.Context) (onced.Record, bool) {
 	return record, ok
 }
 
-func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.Handler) {
-	defer hold(m.keeper, nil)()
-	o := &operation{middleware: m, w: w, r: r}
+// protect runs the handler once for the request's key.
+func (o *operation) protect(next http.Handler) {
+	defer hold(o.keeper, nil)()
+	if !o.runOrRespond(next) {
+		o.stopGin()
+	}
+}
+
+// runOrRespond runs the handler or responds in its place. It reports whether the handler has run.
+func (o *operation) runOrRespond(next http.Handler) bool {
+	w, r := o.w, o.r
 	body, err := o.prepare(next, func() ([]byte, error) {
 		if o.Key != nil { // The request may pass, so its body must remain.
 			return readAhead(r, o.MaxRequest)
@@ -152,41 +171,45 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		return io.ReadAll(http.MaxBytesReader(w, r.Body, o.MaxRequest))
 	})
 	if errors.Is(err, errUnprotected) {
-		m.passWithoutKey(w, r, next)
-		return
+		o.passWithoutKey(w, r, next)
+		return true
 	}
 	if err != nil {
 		o.fail(err)
-		return
+		return false
 	}
 	if err = o.findSubject(next, body); err == nil {
 		err = o.checkOuterGuards()
 	}
 	if err != nil {
 		o.reject(err)
-		return
+		return false
 	}
 	if outer := observationOf(r, o.id); outer != nil {
 		outer.stepAside()
 	}
 	if err := o.findEarlierTenant(); err != nil {
 		o.fail(o.hideClusterProblem(err))
-		return
+		return false
 	}
 	if err := o.checkRecovery(); err != nil {
 		o.reject(o.hideClusterProblem(err))
-		return
+		return false
 	}
 	if isProtected(r, o.id) {
 		r.Body = io.NopCloser(bytes.NewReader(body)) // The middleware is used twice, and would wait for itself.
 		next.ServeHTTP(w, r)
-		return
+		return true
+	}
+	if o.adapter == fiberAdapter {
+		o.reject(o.warnOfAdapter())
+		return false
 	}
 	o.reservation = o.newReservation(body, next)
 	o.useTenant()
 	if o.noOrder != nil {
 		o.replayWithoutOrder(body)
-		return
+		return false
 	}
 	result, err := o.reservation.Reserve(r.Context(), o.wait())
 	switch {
@@ -204,7 +227,9 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		o.fail(onced.Problemf(onced.CodeUnavailable, "the key was released a moment ago; nothing was started"))
 	default:
 		o.run(next, body, result)
+		return true
 	}
+	return false
 }
 
 // isProtected reports whether an outer middleware runs a request under an ID.
@@ -274,6 +299,8 @@ func routeOf(r *http.Request, next http.Handler) string {
 }
 
 // prepare determines the request's tenant, key, and fingerprint. It returns the body, which it gets from read.
+//
+// Fiber reuses the memory of a request's strings for the next request, so each string that can outlive the request is cloned.
 func (o *operation) prepare(next http.Handler, read func() ([]byte, error)) (body []byte, err error) {
 	mayPass := o.Key != nil && o.Optional && !o.isGuarded(o.r, next) // A request without a key needs no account.
 	if !mayPass {
@@ -301,8 +328,9 @@ func (o *operation) prepare(next http.Handler, read func() ([]byte, error)) (bod
 		}
 		o.id.Scope = o.scopeOf(o.r)
 	}
+	o.id.Key, o.id.Scope = onced.Key(strings.Clone(string(o.id.Key))), strings.Clone(o.id.Scope)
 	if o.Fingerprint != nil {
-		o.fingerprint = o.Fingerprint(o.r, body)
+		o.fingerprint = strings.Clone(o.Fingerprint(o.r, body))
 		return body, nil
 	}
 	o.fingerprint, o.tag, err = identify(o.r, body)
@@ -316,6 +344,7 @@ func (o *operation) findTenant() (err error) {
 	if o.account == "" {
 		return onced.Problemf(onced.CodeUnauthenticated, "the request does not belong to an account")
 	}
+	o.account = strings.Clone(o.account)
 	o.id.Tenant = onced.TenantOf(o.account)
 	return nil
 }
@@ -355,7 +384,7 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
 	request.Body = io.NopCloser(bytes.NewReader(body))
 	request.ContentLength = int64(len(body))
-	held := &holder{recorder: recorder{header: http.Header{}}, o: o}
+	held := &holder{recorder: recorder{header: http.Header{}, adapter: o.adapter}, o: o}
 	defer func() {
 		if o.returned.Load() {
 			return
@@ -365,8 +394,11 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 			reason = fmt.Sprintf("the handler panicked: %v", cause)
 			defer panic(cause)
 		}
-		if held.streaming {
+		switch {
+		case held.streaming:
 			defer breakOff(o.w)
+		case o.adapter != noAdapter: // The router's recovery can write to held, or take the response for sent.
+			defer o.sendUnknown(protect.Result{}, true)
 		}
 		e := o.steps.end(protect.Ending{Outcome: Unknown, Reason: reason})
 		o.notifyEnded(e)
@@ -378,7 +410,8 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 		o.endEvents(&held.recorder, context.Cause(ctx))
 		return
 	}
-	o.finish(&held.recorder)
+	held.checkHidden(o.w)
+	o.finish(held)
 }
 
 // hideClusterProblem replaces errors between the service and its cluster, such as a refused token, because the

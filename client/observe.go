@@ -61,23 +61,31 @@ type observation struct {
 type observationKey struct{}
 
 // observe runs the handler as if there were no middleware, and records the operation if the key is unused.
-func (s *observer) observe(w http.ResponseWriter, r *http.Request, next http.Handler) {
+func (s *observer) observe(request *operation, next http.Handler) {
+	w, r := request.w, request.r
 	o := &observation{
-		observer: s, route: cmp.Or(routeOf(r, next), strings.ToUpper(r.Method)+" *"),
+		operation: request, observer: s, route: cmp.Or(routeOf(r, next), strings.ToUpper(r.Method)+" *"),
 		counted: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
 	}
 	inner := r.WithContext(context.WithValue(r.Context(), observationKey{}, o))
-	o.operation = &operation{middleware: s.middleware, r: inner}
+	o.r = inner
 	body, err := o.identify(next)
 	switch {
 	case errors.Is(err, errUnprotected):
 	case err != nil:
 		s.tally.add(o.route, onced.ObservedRefused)
 	case isProtected(r, o.id) || observationOf(r, o.id) != nil: // The middleware is used twice.
+	case o.adapter == fiberAdapter:
+		o.warnOfAdapter()
+		s.tally.add(o.route, onced.ObservedRefused)
 	case s.stalled.Load() && s.reserving.Load() >= maxStalled:
 		s.tally.add(o.route, onced.ObservedUnrecorded)
 	default:
-		o.asked, o.r = o.id, inner.Clone(context.WithoutCancel(r.Context())) // The handler can change its request.
+		detached := context.Background() // Fiber reuses a request's context too.
+		if isServed(r) {
+			detached = context.WithoutCancel(r.Context())
+		}
+		o.asked, o.r = o.id, inner.Clone(detached) // The handler can change its request.
 		o.reservation = o.newReservation(body, next)
 		o.reservation.LeaseEnds = nil
 		o.reservation.ObserveOrder(r.Context())
@@ -130,7 +138,7 @@ func (o *observation) run(w http.ResponseWriter, r *http.Request, next http.Hand
 			o.await(o.done)
 		}
 	}()
-	t := newTap(w, o.MaxResponse)
+	t := newTap(w, o.MaxResponse, o.adapter)
 	next.ServeHTTP(t, r)
 	if response := t.response(r.Context().Err() != nil); response != nil {
 		o.end(o.endingOf(response))

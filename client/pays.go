@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -132,7 +133,7 @@ func (o *operation) findPayment(route foundRoute, body []byte) error {
 	}
 	order := make([]string, len(parts))
 	for i, part := range parts { // The lookup must be about the same order as the guard.
-		order[i] = unescapedSegment(part, route.request)
+		order[i] = strings.Clone(unescapedSegment(part, route.request))
 	}
 	o.payment = route.Pays.of(order)
 	o.noOrder = o.payment.validate(o.Timeout)

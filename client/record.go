@@ -35,6 +35,9 @@ func (o *operation) leaseEnds(err error, lost bool) {
 
 // endingOf completes the handler's response, and returns how the operation ended.
 func (o *operation) endingOf(r *recorder) protect.Ending {
+	if r.hidden {
+		return o.hiddenEnding(r)
+	}
 	r.WriteHeader(http.StatusOK) // Headers that are set later have no effect, as in net/http.
 	o.comparePatterns(r.status)
 	outcome, reported := protect.ReportedOutcome(r.sent)
@@ -78,7 +81,8 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 
 // finish stores the handler's response and then sends it. If storing takes too long, the client gets an
 // error, and finish keeps trying. It does so in this goroutine, because a graceful shutdown waits for it.
-func (o *operation) finish(r *recorder) {
+func (o *operation) finish(h *holder) {
+	r := &h.recorder
 	e := o.steps.end(o.endingOf(r))
 	result, final := o.conclude(e)
 	switch stop := o.steps.stopped(); {
@@ -87,6 +91,9 @@ func (o *operation) finish(r *recorder) {
 	case stop != nil:
 		o.w.Header().Set(protect.OutcomeHeader, "unknown") // for a gateway in front of the service
 		o.fail(stop.problem())
+	case r.hidden: // If the ending is not recorded yet, the lease expires, so the outcome is unknown too.
+		h.open()
+		return
 	case (e.Response != nil || e.Redirect != nil) && !result.Recorded:
 		o.sendUnknown(result, final)
 	case protect.Misleads(r.status, e.Outcome, o.attempt > 1 && (o.OnLapse == onced.Retry || o.Steps)):

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"iter"
 	"maps"
 	"net/http"
 	"net/textproto"
@@ -24,6 +25,9 @@ type recorder struct {
 	size   int64 // of the whole body
 	limit  int64 // how much of the body is kept; 0 = all
 
+	adapter adapter
+	hidden  bool // the adapter hides the response, see checkHidden
+
 	mark string // set by finish, see protect.ReportedMark
 
 	recovered   bool // middleware that recovers from a panic has set the status
@@ -41,6 +45,9 @@ func (r *recorder) WriteHeader(status int) {
 	if status >= 300 && panicking() {
 		r.recovered, r.interrupted = true, r.interrupted || r.status != 0 && !r.recovered
 	}
+	if r.adapter.isGin() && r.size == 0 && r.status < 400 && status >= 400 {
+		r.status = 0 // The failure replaces a status that Gin has only noted.
+	}
 	if r.status == 0 && status >= 200 {
 		r.status, r.sent = status, r.header.Clone()
 	}
@@ -49,15 +56,25 @@ func (r *recorder) WriteHeader(status int) {
 // panicking reports whether the caller runs in a function that was deferred, and that a panic has started. This
 // remains true after the function has called recover.
 func panicking() bool {
-	callers := make([]uintptr, 64)
-	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
-	for more := true; more; {
-		var frame runtime.Frame
-		if frame, more = frames.Next(); frame.Function == "runtime.gopanic" {
+	for frame := range callers(0) {
+		if frame.Function == "runtime.gopanic" {
 			return true
 		}
 	}
 	return false
+}
+
+// callers yields the frame of the address first, unless that is 0, and then the nearest frames of the stack.
+func callers(first uintptr) iter.Seq[runtime.Frame] {
+	stack := [65]uintptr{first}
+	frames := runtime.CallersFrames(stack[:1+runtime.Callers(2, stack[1:])])
+	return func(yield func(runtime.Frame) bool) {
+		for {
+			if frame, more := frames.Next(); !yield(frame) || !more {
+				return
+			}
+		}
+	}
 }
 
 // Write implements http.ResponseWriter.
@@ -129,7 +146,7 @@ func (o *operation) storedResponse(r *recorder, repeats bool) *onced.Response {
 	for _, name := range slices.Sorted(maps.Keys(r.sent)) {
 		for _, value := range r.sent[name] {
 			if o.replayable(name) {
-				stored.Headers = append(stored.Headers, onced.Header{Name: name, Value: value})
+				stored.Headers = append(stored.Headers, onced.Header{Name: name, Value: strings.Clone(value)})
 			}
 		}
 	}

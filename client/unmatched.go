@@ -31,7 +31,7 @@ func (m *middleware) passAndCount(w http.ResponseWriter, r *http.Request, next h
 		next.ServeHTTP(w, r)
 		return
 	}
-	method, path, claimed := strings.ToUpper(r.Method), mountedPath(r), new(atomic.Bool)
+	method, path, claimed := strings.ToUpper(r.Method), strings.Clone(mountedPath(r)), new(atomic.Bool)
 	inner := r.WithContext(context.WithValue(r.Context(), claimKey{}, claimed))
 	defer func() {
 		r.Pattern, r.MultipartForm = inner.Pattern, inner.MultipartForm // for tracing, and so that net/http deletes uploaded files
