@@ -43,7 +43,8 @@ check_staticcheck() {
 	GOBIN=$scratch go install "$staticcheck" || skip_check "$staticcheck cannot be downloaded or built"
 	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck
 	export STATICCHECK_CACHE
-	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" .
+	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" . &&
+		enter_module ../routers && "$scratch/staticcheck" .
 }
 
 # Fails if the binary or the Go client can call a function with a known vulnerability, or if the database is unreachable.
@@ -144,7 +145,9 @@ want_frameworks() {
 
 check_frameworks() {
 	want_frameworks
-	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks
+	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks || return
+	enter_module e2e/routers
+	go vet . && go_test -count=1 -timeout 5m .
 }
 
 check_slow() {

@@ -1,0 +1,55 @@
+package routers
+
+import (
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/go-chi/chi/v5"
+	"github.com/gofiber/fiber/v3"
+	"github.com/gofiber/fiber/v3/middleware/adaptor"
+)
+
+func routerRecipe(protect middleware, router http.Handler) http.Handler {
+	var server http.Server
+	server.Handler = protect(router)
+	return server.Handler
+}
+
+func fiberRecipe(protect middleware, app *fiber.App) http.Handler {
+	var server http.Server
+	server.Handler = protect(adaptor.FiberApp(app))
+	return server.Handler
+}
+
+func chiRecipe(protect middleware, router chi.Router, charge http.HandlerFunc) http.Handler {
+	router.With(protect).Post("/charge", charge)
+	return router
+}
+
+// TestManualHasRecipes verifies that the manual shows the code that the other tests run.
+func TestManualHasRecipes(t *testing.T) {
+	page, err := os.ReadFile("../../docs/recipes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	source, err := os.ReadFile("recipes_test.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n### Echo, Gin, chi, and Fiber\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	recipes := regexp.MustCompile("(?s)```go\n(.*?)\n```").FindAllStringSubmatch(section, -1)
+	if len(recipes) == 0 {
+		t.Fatal("the manual has no recipes for routers")
+	}
+	for _, recipe := range recipes {
+		for line := range strings.SplitSeq(recipe[1], "\n") {
+			if code, _, _ := strings.Cut(line, " //"); !strings.Contains(string(source), "\t"+strings.TrimSpace(code)+"\n") {
+				t.Errorf("no test runs %s", code)
+			}
+		}
+	}
+}
