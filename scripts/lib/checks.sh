@@ -7,6 +7,9 @@ readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
 readonly govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.11.0
 readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestPowerCut.*|TestCatchUp.*|TestLastCopyIsKept)$'
 
+# Gin compiles much faster without its support for MessagePack.
+readonly gin_tags=nomsgpack
+
 # The packages that CI tests with the race detector.
 readonly core=(./store ./cluster/... ./fsm/... . ./protect ./gateway ./client ./httpapi ./redisapi)
 
@@ -44,7 +47,7 @@ check_staticcheck() {
 	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck
 	export STATICCHECK_CACHE
 	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" . &&
-		enter_module ../routers && "$scratch/staticcheck" .
+		enter_module ../routers && "$scratch/staticcheck" -tags "$gin_tags" .
 }
 
 # Fails if the binary or the Go client can call a function with a known vulnerability, or if the database is unreachable.
@@ -147,7 +150,7 @@ check_frameworks() {
 	want_frameworks
 	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks || return
 	enter_module e2e/routers
-	go vet . && go_test -count=1 -timeout 5m .
+	go vet -tags "$gin_tags" . && go_test -tags "$gin_tags" -count=1 -timeout 5m .
 }
 
 check_slow() {
