@@ -39,7 +39,7 @@ check_vet() {
 		echo 'Call testenv.InVirtualTime instead, because synctest.Test can crash the race detector.'
 		return 1
 	fi
-	go vet ./...
+	go vet ./... && enter_module e2e/routers && go vet -tags "$gin_tags" .
 }
 
 check_staticcheck() {
@@ -150,7 +150,7 @@ check_frameworks() {
 	want_frameworks
 	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks || return
 	enter_module e2e/routers
-	go vet -tags "$gin_tags" . && go_test -tags "$gin_tags" -count=1 -timeout 5m .
+	go_test -tags "$gin_tags" -count=1 -timeout 5m .
 }
 
 check_slow() {
