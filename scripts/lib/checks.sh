@@ -7,6 +7,9 @@ readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
 readonly govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.11.0
 readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestPowerCut.*|TestCatchUp.*|TestLastCopyIsKept)$'
 
+# Gin compiles much faster without its support for MessagePack.
+readonly gin_tags=nomsgpack
+
 # The packages that CI tests with the race detector.
 readonly core=(./store ./cluster/... ./fsm/... . ./protect ./gateway ./client ./httpapi ./redisapi)
 
@@ -36,14 +39,15 @@ check_vet() {
 		echo 'Call testenv.InVirtualTime instead, because synctest.Test can crash the race detector.'
 		return 1
 	fi
-	go vet ./...
+	go vet ./... && enter_module e2e/routers && go vet -tags "$gin_tags" .
 }
 
 check_staticcheck() {
 	GOBIN=$scratch go install "$staticcheck" || skip_check "$staticcheck cannot be downloaded or built"
 	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck
 	export STATICCHECK_CACHE
-	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" .
+	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" . &&
+		enter_module ../routers && "$scratch/staticcheck" -tags "$gin_tags" .
 }
 
 # Fails if the binary or the Go client can call a function with a known vulnerability, or if the database is unreachable.
@@ -144,7 +148,9 @@ want_frameworks() {
 
 check_frameworks() {
 	want_frameworks
-	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks
+	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks || return
+	enter_module e2e/routers
+	go_test -tags "$gin_tags" -count=1 -timeout 5m .
 }
 
 check_slow() {
