@@ -35,6 +35,9 @@ var releasedLinks = map[string]string{
 		rotation.md#rotate-the-key security.md#after-a-restore spec.md steps.md#named-operations
 		troubleshooting.md#a-disk-is-slow troubleshooting.md#an-order-is-unconfirmed upgrade.md#from-010
 		write-a-client.md`,
+	"1.2.0": `backup.md#an-entry-cannot-be-applied cluster.md#several-services gateway.md#when-your-service-fails
+		how-it-works.md#what-clients-do internals/vectors.md once.md#nested-calls performance.md#overload
+		production.md#restart-your-service rollout.md#sell-without-a-majority troubleshooting.md#many-keys-are-stuck`,
 }
 
 func TestReleasedLinks(t *testing.T) {
