@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	release      = "5ac0696" // 1.1.0
-	releaseLevel = 11
+	release      = "8378099" // 1.2.0
+	releaseLevel = 12
 	releaseField = 23 // the highest field number of its command.Command
 
 	fewLogs        = 8
@@ -95,9 +95,9 @@ func startRelease(t *testing.T) *bufio.Scanner {
 	return lines
 }
 
-// checkEvents verifies that the logs have reached what is new at the release's feature level.
+// checkEvents verifies that the logs have reached what is new at the latest feature levels.
 func checkEvents(t *testing.T, seen map[string]int) {
-	for _, event := range []string{passedOn, passedTooLong, suppliedResult, failedPayment} {
+	for _, event := range []string{passedOn, passedTooLong, suppliedResult, failedPayment, startedGap} {
 		if seen[event] == 0 {
 			t.Errorf("no log has %s", event)
 		}

@@ -119,6 +119,7 @@ func (g *generator) act(count int) {
 		{"routes", fsm.RouteLevel, 10, g.changeRoutes}, {"gap", fsm.RouteLevel, 4, g.changeGap},
 		{"maintain", 1, 2, g.maintain}, {"resend", 1, 6, g.resend}, {"view", 1, 25, g.view}, {"idle", fsm.OrderLevel, 2, g.retryIdle},
 		{"pass on", fsm.NamedLevel, 10, g.passOn}, {"supply", fsm.LookupLevel, 8, g.supplyResult}, {"fail", fsm.OrderLevel, 8, g.failPayment},
+		{"start gap", fsm.RouteLevel, 3, g.startGap},
 	}
 	for count > 0 {
 		if a := pick(g, actions...); g.from(a.level, a.name, a.percent) {

@@ -5,10 +5,11 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/stored"
 )
 
-// This file generates the sequences whose results change at feature level 11. Logs of earlier levels have them too.
+// This file generates the sequences whose results change at the feature levels 11 and 12. Logs of earlier levels have them too.
 
 // These events have no command or outcome of their own, so the generator counts them by name.
 const (
@@ -16,6 +17,7 @@ const (
 	passedTooLong  = "an operation that is passed on until it stops"
 	suppliedResult = "a supplied result of a step"
 	failedPayment  = "a payment whose failure is an unknown outcome"
+	startedGap     = "a gap that an operator has started"
 )
 
 // begin reserves a key, and answers that its order is unpaid.
@@ -97,4 +99,22 @@ func (g *generator) failPayment(id onced.ID) {
 	if g.row(r.ID).UnknownReason == fmt.Sprintf(stored.FailedPayment, response.Status) {
 		g.seen[failedPayment]++
 	}
+}
+
+// startGap starts the gaps of one or two routes, and then calls a key. One change can also end a gap.
+func (g *generator) startGap(id onced.ID) {
+	c := &command.ChangeRoutes{EndGap: either(g, "end a started gap", 10, []string{g.digest()}, nil)}
+	for range 1 + g.IntN(2) {
+		c.StartGap = append(c.StartGap, g.digest())
+	}
+	g.send(fsm.RoutesCommand(c))
+	m := g.table.Meta()
+	for _, r := range m.RouteList().Routes {
+		if r.Gap.Cause == onced.GapBypass {
+			g.seen[startedGap]++
+		}
+	}
+	g.note("routes", m.RouteList(), fsm.ExportRoutes(m))
+	g.interrupt()
+	g.call(id)
 }

@@ -48,9 +48,6 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	case kind == reflect.Struct:
 		b = append(b, '{')
 		for i, name := range fieldNames(v.Type()) {
-			if v.Type().String() == "onced.Record" && name == "RouteDigest:" {
-				continue // Release 1.1.0 stores it in the row, which is compared, but does not show it.
-			}
 			if f := v.Field(i); f.CanInterface() && !f.IsZero() {
 				b = appendValue(append(b, name...), f)
 			}
