@@ -15,7 +15,7 @@ import (
 
 const (
 	guide     = "../../docs/kubernetes.md"
-	release   = "5ac0696" // 1.1.0
+	release   = "8378099" // 1.2.0
 	settings  = "nodes/onced.yaml"
 	clusterID = `cluster ([0-9a-f]{32})`
 
