@@ -175,7 +175,7 @@ func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, inpu
 	defer hold(o.keeper, &o.active)()
 	claim(ctx)
 	var none Out
-	t, err := o.newCall(account, key, input)
+	t, err := o.newCall(strings.Clone(account), strings.Clone(key), input) // as in Once
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return none, fmt.Errorf("client: calling %q: %w", o.name, err)
 	}

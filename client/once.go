@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -115,6 +116,8 @@ func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(c
 	claim(ctx)
 	var none T
 	o := *cmp.Or(options, &OnceOptions[T]{})
+	// Fiber reuses the memory of a request's strings, and the result may be stored after the request has ended.
+	key, o.Account, o.Scope = strings.Clone(key), strings.Clone(o.Account), strings.Clone(o.Scope)
 	if o.Declined == nil && o.RegisteredLookup != nil {
 		o.Declined = o.RegisteredLookup.declined
 	}
