@@ -238,7 +238,7 @@ func TestOrdinaryTraffic(t *testing.T) {
 		{"a provider that is suddenly slow", Route{}, slowProvider(10, 0, 25*second, 0), false},
 		{"a provider that slows down in 10 seconds", Route{}, slowProvider(10, 10*second, 20*second, 0), false},
 		{"a provider that almost times out after 10 seconds", Route{}, slowProvider(10, 10*second, 28*second, 0), false},
-		{"a provider that slows down in a minute", Route{}, slowProvider(10, time.Minute, 25*second, 0), false},
+		{"a provider that slows down in a minute", Route{}, slowProvider(10, time.Minute, 25*second, 0), true},
 		{"a provider that almost times out after a minute", Route{}, slowProvider(3, time.Minute, 28*second, 0), true},
 		{"an erratic provider", Route{}, slowProvider(30, 20*second, 28*second, 0.5), false},
 
@@ -258,7 +258,7 @@ func TestOrdinaryTraffic(t *testing.T) {
 		{"a broken endpoint without a lookup", Route{}, brokenEndpoint(50, report, call{account: "job"}), false},
 		{"a broken endpoint for many accounts", lookup, brokenEndpoint(10, call{path: "/orders/#/refund"}, call{}), true},
 		{"a broken endpoint and declines", Route{}, brokenEndpoint(10, report, call{account: "job", status: 402}), true},
-		{"a broken endpoint and slow work", Route{}, brokenEndpoint(20, report, call{account: "job", takes: 10 * second}), false},
+		{"a broken endpoint and slow work", Route{}, brokenEndpoint(20, report, call{account: "job", takes: 10 * second}), true},
 		{"two broken endpoints", Route{}, func(s *traffic) {
 			s.stream(600, 100*ms, same(call{account: "job", path: "/exports/#", status: 500}))
 			brokenEndpoint(10, report, call{account: "job", takes: 2 * second})(s)
