@@ -204,6 +204,12 @@ func (b *binding) name() string { return cmp.Or(b.cluster, wire.UnknownCluster) 
 // local reports whether the cluster is a developer's single node. The caller must hold mu.
 func (b *binding) local() bool { return b.loopback && b.members == 1 && !b.pinned }
 
+func (b *binding) hasSeveralMembers() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.members > 1
+}
+
 // nameFor returns the cluster that r must name. It returns a problem if r has the token of a replaced node.
 func (b *binding) nameFor(r *request) (string, *onced.Problem) {
 	b.mu.Lock()

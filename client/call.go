@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -27,6 +28,11 @@ type call struct {
 
 	// uncertain means that an earlier try may have taken effect, or still can.
 	uncertain bool
+	failures  int  // of all tries
+	hurried   bool // see hurries
+	// withholdsWait means that the tries carry no wait until a node says that the key is busy. Without a check that reaches
+	// the same node, a frozen one would hold up a new key for its whole wait.
+	withholdsWait bool
 }
 
 // nodeState is what a call knows about a node.
@@ -50,16 +56,26 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		return false, p
 	}
 	k := &call{client: c, r: r, first: int(c.current.Load()), nodes: make([]nodeState, len(c.nodes))}
+	k.hurried = k.hurries(ctx)
+	k.withholdsWait = r.mayWithholdWait && c.checks == nil && c.binding.hasSeveralMembers()
 	for ctx.Err() == nil {
 		i, delay := k.next()
 		if i < 0 || !sleep(ctx, delay) {
 			break
 		}
 		began := time.Now()
-		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), k.remainingWait(), k.check(i))
+		wait := k.remainingWait()
+		if k.withholdsWait {
+			wait = 0
+		}
+		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), wait, k.check(i))
+		if k.withholdsWait && f.isBusy() {
+			k.withholdsWait = false
+			continue
+		}
 		isRejected := f != nil && f.final && !k.outlasts(ctx, i, f.problem.Refused)
 		if f == nil || isRejected {
-			c.respondedAt[i].Store(time.Now().UnixNano())
+			c.responded(i)
 			if role == wire.RoleFollower {
 				c.findLeader(i)
 			}
@@ -101,6 +117,9 @@ func (k *call) next() (index int, delay time.Duration) {
 		i := (k.first + offset) % len(k.nodes)
 		n := k.nodes[i]
 		if k.client.Rounds > 0 && !k.r.unlimited && n.tries >= k.client.Rounds {
+			continue
+		}
+		if k.hurried && (n.tries > 0 || k.client.isSilent(i)) {
 			continue
 		}
 		// The node that has waited longest comes first. Otherwise, two silent nodes would take turns, and hide a third.
@@ -163,6 +182,12 @@ func (k *call) failed(ctx context.Context, i int, f *failure, took time.Duration
 	if !impatient && !errors.Is(ctx.Err(), context.Canceled) {
 		k.client.switchFrom(i, f.problem)
 	}
+	k.failures++
+	if k.failures > 1 { // This may be more than the failure of one node.
+		for j := range k.nodes {
+			k.client.watch(j)
+		}
+	}
 }
 
 // unavailable returns the problem for a call whose outcome is not known.
@@ -187,7 +212,11 @@ func (k *call) unavailable(ctx context.Context) *onced.Problem {
 	if len(reasons) > 0 {
 		detail += ": " + strings.Join(reasons, "; ")
 	}
-	return &onced.Problem{Code: onced.CodeUnavailable, Detail: detail, RetryAfter: retryAfter}
+	p := &onced.Problem{Code: onced.CodeUnavailable, Detail: detail, RetryAfter: retryAfter}
+	if k.hurried && !k.uncertain {
+		p.Refused = intake.NoLeader
+	}
+	return p
 }
 
 // sleep waits for d. It returns false immediately if ctx ends earlier.
@@ -211,7 +240,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // switchFrom makes later calls start with the next node that is not down, unless another call has already switched nodes.
 func (c *Client) switchFrom(i int, p *onced.Problem) {
 	next := (i + 1) % len(c.nodes)
-	for next != i && c.isDown(next) {
+	for next != i && c.downWatch(next) != nil {
 		next = (next + 1) % len(c.nodes)
 	}
 	if next == i || !c.current.CompareAndSwap(int64(i), int64(next)) {

@@ -29,10 +29,13 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	}
 	q := newPost(id, "reserve", nil)
 	q.route, q.waitUntil = r.RouteDigest, time.Now().Add(r.Wait)
+	q.begins = r.Step == nil
 	if r.Wait == 0 {
 		q.body = wire.EncodeReserve(r)
 	} else {
 		q.op = "" // A batch cannot wait.
+		// The repetition of an answer would skip the node's pause before the next lookup.
+		q.mayWithholdWait = r.Pays == nil || r.Pays.Answer.Token == 0
 		q.prepare = func(wait time.Duration) (string, []byte) {
 			r := r
 			r.Wait = wait

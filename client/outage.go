@@ -10,15 +10,50 @@ import (
 	"github.com/onced/onced/internal/intake"
 )
 
-// This file decides when a call gives up after a node has turned its key away (spec §3.8).
+// This file decides when a call gives up before its deadline (spec §3.8). Probes in the background find out which nodes
+// are down, because a try would wait long for a silent one.
 //
-// A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or
-// is down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+// A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has refused
+// it or is down.
+//
+// If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
+// ones. These tries find a node that is back, even if a proxy does not pass the probes.
+
+// outageSlack lets the call that has run into an outage be the last one to wait. It can give up one pause before its deadline.
+const outageSlack = 1500 * time.Millisecond
 
 // nodeWatch probes a node until it responds.
 type nodeWatch struct {
-	known chan struct{} // closed after the first probe
-	down  atomic.Bool
+	began  time.Time
+	known  chan struct{} // closed after the first probe
+	down   atomic.Bool
+	silent atomic.Bool // the last probe has timed out
+}
+
+// outage returns how long all nodes have been down, or 0.
+func (c *Client) outage() time.Duration {
+	var since time.Time
+	for i := range c.nodes {
+		w := c.downWatch(i)
+		if w == nil {
+			return 0
+		}
+		if w.began.After(since) {
+			since = w.began
+		}
+	}
+	return time.Since(since)
+}
+
+// hurries reports whether an outage leaves the call only one round of tries.
+func (k *call) hurries(ctx context.Context) bool {
+	if !k.r.begins {
+		return false
+	}
+	deadline, _ := ctx.Deadline()
+	wait := k.remainingWait()
+	timeout := time.Until(deadline) - wait
+	return k.client.outage() > max(wait, timeout-outageSlack) && !isNested(ctx)
 }
 
 // outlasts reports whether the call goes on although node i has turned its key away.
@@ -56,12 +91,13 @@ func (k *call) outlasts(ctx context.Context, i int, reason string) bool {
 
 // watch probes node i in the background until it responds. Concurrent calls share the probes.
 func (c *Client) watch(i int) *nodeWatch {
-	w := &nodeWatch{known: make(chan struct{})}
+	w := &nodeWatch{began: time.Now(), known: make(chan struct{})}
 	if running, ok := c.watches.LoadOrStore(i, w); ok {
 		return running.(*nodeWatch)
 	}
 	probe := func() {
-		p, _ := c.probe(c.background.ctx, c.nodes[i], checkTimeout, nil)
+		p, f := c.probe(c.background.ctx, c.nodes[i], checkTimeout, nil)
+		w.silent.Store(f != nil && f.timeout)
 		w.down.Store(!p.named && !p.mute)
 	}
 	go func() { // It ends with the Client.
@@ -75,9 +111,25 @@ func (c *Client) watch(i int) *nodeWatch {
 	return w
 }
 
-func (c *Client) isDown(i int) bool {
-	w, ok := c.watches.Load(i)
-	return ok && w.(*nodeWatch).down.Load()
+// downWatch returns the watch of node i, or nil unless that node is known to be down.
+func (c *Client) downWatch(i int) *nodeWatch {
+	if w, ok := c.watches.Load(i); ok && w.(*nodeWatch).down.Load() {
+		return w.(*nodeWatch)
+	}
+	return nil
+}
+
+func (c *Client) isSilent(i int) bool {
+	w := c.downWatch(i)
+	return w != nil && w.silent.Load()
+}
+
+// responded records that node i has decided a call.
+func (c *Client) responded(i int) {
+	c.respondedAt[i].Store(time.Now().UnixNano())
+	if w := c.downWatch(i); w != nil {
+		w.down.Store(false)
+	}
 }
 
 var refusalLoggedAt atomic.Int64 // in Unix seconds

@@ -31,6 +31,9 @@ type request struct {
 	once      bool // do not repeat the request if a part of it may have been sent
 	unlimited bool // ignore Config.Rounds
 	optional  bool // succeed without a result if the node does not have the endpoint
+	begins    bool // it is the reserve of an operation, which a long outage refuses at once
+
+	mayWithholdWait bool // see call.withholdsWait
 
 	byLookup bool // send wire.LookupHeader
 
@@ -62,6 +65,11 @@ type failure struct {
 	status  int  // of a response that is an error; otherwise 0
 
 	refusal *refusal // nil unless the node belongs to another cluster
+}
+
+// isBusy reports whether a node has refused a reserve for a reason that a wait can outlast. f can be nil.
+func (f *failure) isBusy() bool {
+	return f != nil && f.final && f.status == http.StatusConflict && f.problem.Advice() == onced.RetrySameKey
 }
 
 // exchange sends r to a node once. The time limit is timeout, plus the wait that the call requests. exchange returns

@@ -1005,6 +1005,11 @@ class Binding {
     return this.#cluster ?? unknownCluster
   }
 
+  /** @returns {boolean} whether one address stands for several nodes, so that a probe can reach another one than a try */
+  get isBalanced() {
+    return this.names.length === 1 && this.#members > 1
+  }
+
   /** @returns {boolean} whether the cluster is a developer's single node */
   get #isLocal() {
     return this.isLoopback && this.#members === 1 && !this.isPinned
@@ -1312,30 +1317,42 @@ async function noteError(call, owner) {
 
 // ---- outage.cjs -----------------------------------------------------------------------------------------------------
 //
-// Decides when a call gives up after a node has turned its key away (spec §3.8).
+// Decides when a call or a try gives up before its deadline (spec §3.8). Probes in the background find out which nodes
+// are down, because a try would wait long for a silent one.
 //
-// A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or
-// is down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+// A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has
+// refused it or is down.
+//
+// A try with a wait outlasts its usual time limit only while its node is not down.
+//
+// If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
+// ones. These tries find a node that is back, even if a proxy does not pass the probes.
 
 /** @typedef {{ index: number, notBefore: number, refusals?: number }} NodeOfCall */
+/** @typedef {{ began: number, neededAt: number, known?: Promise<void>, isDown?: boolean, isSilent?: boolean }} Watch */
 
 const watchPause = 300
-const watchProbes = 200 // The limit ends the watch of a client that nobody uses or closes.
+const watchTime = 3_600_000 // after which a watch ends if nobody has needed it
+const checkPause = 1000 // between the probes for a try that waits
+// The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+const outageSlack = 1500
 
-/** @type {(problem: any) => unknown} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
-const refusalReason = problem => !frames.getStore() && enclosingCalls().length === 0 && problem?.refused
+/** @type {() => boolean} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
+const isNested = () => Boolean(frames.getStore()) || enclosingCalls().length > 0
+
+/** @type {(problem: any) => unknown} */
+const refusalReason = problem => !isNested() && problem?.refused
+
+/** @type {(status: number, problem: any) => boolean} reports whether a wait can outlast the reason for a refusal */
+const isBusy = (status, problem) => status === 409 && problem?.retry === 'same_key'
 
 /** @type {(problem: any, uncertain: boolean) => Error} */
 const turnedAway = (problem, uncertain) =>
   Object.assign(new OncedError('unavailable', problem.detail, problem), { uncertain, fromNode: true, refused: problem.refused })
 
 class Outage {
-  /** @type {boolean[]} by the index of the node */
-  down = []
-  /** @type {Promise<void>[]} Each one is resolved after its first probe. */
+  /** @type {Watch[]} by the index of the node */
   #watches = []
-  /** @type {number[]} since when a call with a wait has had no response from each node, or 0 */
-  askedAt = []
   probes = new AbortController()
 
   /** @param {import('./binding.cjs').Binding} binding */
@@ -1348,26 +1365,72 @@ class Outage {
     node.refusals = (node.refusals ?? 0) + 1
     if (nodes.length === 1) return node.refusals >= samples // A load balancer can pick another node.
     const others = nodes.filter(other => !other.refusals)
-    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index)))
-    const lost = others.filter(({ index }) => this.down[index])
+    await Promise.all(others.map(({ index }) => this.#watch(index).known))
+    const lost = others.filter(({ index }) => this.isDown(index))
     for (const other of lost) other.notBefore = performance.now() + 2000 // after the next try of this node
     return lost.length === others.length
   }
 
-  /** @type {(index: number) => boolean} A silent node would hold up each call for its whole wait, so it is probed early. */
-  isSilent(index) {
-    this.askedAt[index] ||= performance.now()
-    if (performance.now() - this.askedAt[index] > probeTimeout) this.#watches[index] ??= this.#watch(index)
-    return this.down[index]
+  /** @type {(index: number) => boolean | undefined} */
+  isDown(index) {
+    return this.#watches[index]?.isDown
   }
 
-  /** @type {(index: number, left?: number) => Promise<void>} probes a node, and goes on in the background until it responds */
-  async #watch(index, left = watchProbes) {
+  /** @type {(index: number) => boolean | undefined} reports whether a node is down, and lets its probes time out */
+  isSilent(index) {
+    return this.isDown(index) && this.#watches[index].isSilent
+  }
+
+  /** @type {(index: number) => void} records that a node has decided a call */
+  responded(index) {
+    if (this.isDown(index)) this.#watches[index].isDown = false
+  }
+
+  /** @type {(wait: number, timeout: number) => boolean} reports whether a reserve gets only one round of tries */
+  hurries(wait, timeout) {
+    if (!this.binding.names.every((_, index) => this.isDown(index)) || isNested()) return false
+    const since = Math.max(...this.watchAll().map(watch => watch.began))
+    return performance.now() - since > Math.max(wait, timeout - outageSlack)
+  }
+
+  /** @returns {Watch[]} */
+  watchAll() {
+    return this.binding.names.map((_, index) => this.#watch(index))
+  }
+
+  /**
+   * Probes the node of a try that waits. Calls abandon if that node is down after the try's usual time limit.
+   * @param {number} index
+   * @param {number} limit
+   * @param {() => void} abandon
+   * @returns {NodeJS.Timeout} an interval that the caller must clear
+   */
+  check(index, limit, abandon) {
+    let waited = 0
+    return setInterval(() => {
+      waited += checkPause
+      if (this.#watch(index).isDown && waited >= limit) abandon()
+    }, checkPause).unref()
+  }
+
+  /** @type {(index: number) => Watch} probes a node until it responds. known is resolved after the first probe. */
+  #watch(index) {
+    const now = performance.now()
+    const watch = this.#watches[index] ??= { began: now, neededAt: now }
+    watch.neededAt = now
+    watch.known ??= this.#probe(index, watch)
+    return watch
+  }
+
+  /** @type {(index: number, watch: Watch) => Promise<void>} */
+  async #probe(index, watch) {
     const { signal } = this.probes
-    const { identity, isMute } = await this.binding.probe(index, probeTimeout, signal)
-    this.down[index] = !identity && !isMute && left > 0 && !signal.aborted
+    const { identity, isMute, timedOut } = await this.binding.probe(index, probeTimeout, signal)
+    const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
+    watch.isDown = !identity && !isMute && isNeeded
+    watch.isSilent = timedOut
     sleep(watchPause, true).then(() => {
-      if (this.down[index]) this.#watch(index, left - 1)
+      if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
   }
@@ -4451,8 +4514,10 @@ class Client {
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
+    // The repetition of an answer would skip the node's pause before the next lookup.
+    const more = { wait: maxWait, mayJoin: true, begins: !fields.step, mayWithholdWait: !pays?.answer }
     try {
-      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait, mayJoin: true })
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
@@ -4601,24 +4666,28 @@ class Client {
   /**
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
    * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
-   * keep the process alive. With mayJoin, its first try can be part of a batch.
+   * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
+   * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background, mayJoin } = more
+    const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
+    let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
     const isOrphan = () => held && !this.#binding.hold(held)
-    const joined = mayJoin && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    const isHurried = begins && this.#outage.hurries(wait, timeout)
+    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
     if (joined) {
       const share = readShare(await joined, isValid, wait)
       if (share.result) return share.result
       uncertain = Boolean(share.uncertain)
       reason = 'its batch took too long'
+      if ((await joined).json?.status === 409) mayWithholdWait = false
     }
-    if (wait && this.#outage.isSilent(this.#current)) this.#switchFrom(this.#current)
+    if (this.#outage.isDown(this.#current)) this.#switchFrom(this.#current)
     const first = this.#current
     const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
@@ -4632,16 +4701,20 @@ class Client {
       reason = 'no node has named its cluster'
       await awaitChoice(this.#binding.bind())
     }
-    for (;;) {
+    for (let failures = 0; ;) {
       const now = performance.now()
-      const node = [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
-      if (Math.max(node.notBefore, now) >= deadline || background?.aborted) break
+      const candidates = nodes.filter(({ index, tries }) => !isHurried || !tries && !this.#outage.isSilent(index))
+      const node = candidates.sort((a, b) => a.notBefore - b.notBefore)[0]
+      if (!node || Math.max(node.notBefore, now) >= deadline || background?.aborted) break
       if (node.notBefore > now) await sleep(node.notBefore - now, Boolean(background))
       const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
       const left = deadline - waitLeft - performance.now()
       // Leave time for the nodes that have not been tried.
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const request = requests(waitLeft)[node.index]
+      const withholdsWait = mayWithholdWait && this.#binding.isBalanced
+      const nodeWait = withholdsWait ? 0 : waitLeft
+      const request = requests(nodeWait)[node.index]
+      if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background
       if (isOrphan()) {
         const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
@@ -4650,13 +4723,17 @@ class Client {
       let result
       try {
         this.#batches.inFlight++
-        result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+        result = await this.#binding.call(node.index, request, Math.max(limit, 50) + nodeWait)
       } finally {
         this.#batches.inFlight--
       }
-      if (result.status) this.#outage.askedAt[node.index] = 0
+      if (result.status < 500) this.#outage.responded(node.index)
       if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
+      if (withholdsWait && isBusy(result.status, result.json)) {
+        mayWithholdWait = false
+        continue
+      }
       const error = errorOf(result)
       if (error) throw Object.assign(error, { uncertain })
       const refused = result.json?.refused
@@ -4665,7 +4742,7 @@ class Client {
       if (refusalReason(result.json)) {
         const isFinal = refused !== 'no_leader' || await within(deadline - performance.now(), this.#outage.isTotal(node, nodes))
         // Another call may have switched to a node before it was known to be down.
-        if (this.#outage.down[this.#current]) this.#current = node.index
+        if (this.#outage.isDown(this.#current)) this.#current = node.index
         if (isFinal) throw turnedAway(result.json, uncertain)
         if (nodes.length === 1) continue // The other nodes behind a load balancer need no pause.
       }
@@ -4681,16 +4758,21 @@ class Client {
       }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
+      if (++failures > 1) this.#outage.watchAll() // This may be more than the failure of one node.
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#switchFrom(node.index)
         if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused) { // Developers need the error early.
+      } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused && !isHurried) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
         const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
         this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
       }
     }
     if (foreign && foreign !== reason) reason += `; ${foreign}`
+    if (isHurried) {
+      const detail = `all nodes are down: ${reason ?? 'no response in time'}`
+      throw turnedAway({ detail, retry_after: 1, refused: 'no_leader' }, uncertain)
+    }
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
   }
@@ -4698,7 +4780,7 @@ class Client {
   /** Makes later calls start with the next node that is not down. */
   #switchFrom(index) {
     do this.#current = (this.#current + 1) % this.nodes.length
-    while (this.#outage.down[this.#current] && this.#current !== index)
+    while (this.#outage.isDown(this.#current) && this.#current !== index)
   }
 
   async #sendBatch(body, timeout) {
@@ -4711,16 +4793,16 @@ class Client {
 
   /**
    * Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. If it
-   * has a signal, it runs in the background, and does not keep the process alive.
+   * has a signal, it runs in the background, and does not keep the process alive. check is like that of Outage.
    */
-  #send({ body, index, ...options }, timeout) {
+  #send({ body, index, check, ...options }, timeout) {
     const isProbe = index !== undefined
     if (isProbe) Object.assign(options, this.nodes[index])
     if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
     return new Promise(resolve => {
       let unsent = true
       const advice = error => /CERT|UNABLE_TO_VERIFY/.test(error.code) ? "; set ONCED_CA to the authority of the node's certificate" : ''
-      const fail = error => resolve({ error: (error.message || error.code) + advice(error), unsent })
+      const fail = (error, timedOut) => resolve({ error: (error.message || error.code) + advice(error), unsent, timedOut })
       const isSecure = options.protocol === 'https:'
       const agent = !isProbe && this.#agents[Number(isSecure)]
       const request = (isSecure ? https : http).request(Object.assign(options, { agent }), response => {
@@ -4732,11 +4814,14 @@ class Client {
         })
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
-      const timer = setTimeout(async () => {
+      const abandon = async () => {
         await scheduler.yield() // If a handler has blocked the event loop, the response can be waiting to be read.
-        fail(new Error('no response in time'))
+        fail(new Error('no response in time'), true)
         request.destroy() // An error could reach a socket that has just lost its listeners, and end the process.
-      }, timeout + transferTime)
+      }
+      const timer = setTimeout(abandon, timeout + transferTime)
+      const checks = check?.(abandon)
+      if (checks) request.on('close', () => clearInterval(checks))
       if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
         if (options.signal) socket.unref()
@@ -7939,4 +8024,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.50169b09854af13f')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.6f3b9cddf6c0a371')] ??= module.exports

@@ -5418,23 +5418,35 @@ def _drain_at_exit() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Decides when a call gives up after a node has turned its key away (section 3.8 of the specification).
+# Decides when a call or a try gives up before its deadline (section 3.8 of the specification). Probes in the background
+# find out which nodes are down, because a try would wait long for a silent one.
 #
-# A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or is
-# down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+# A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has refused
+# it or is down.
+#
+# A try with a wait outlasts its usual time limit only while its node is not down.
+#
+# If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
+# ones. These tries find a node that is back, even if a proxy does not pass the probes.
 
-_WATCH_PAUSE = 0.3  # seconds
-_WATCH_PROBES = 200  # The limit ends the watch of a client that nobody uses.
+# These times are in seconds.
+_WATCH_PAUSE = 0.3
+_WATCH_TIME = 3600  # after which a watch ends if nobody has needed it
+_CHECK_PAUSE = 1  # between the probes for a try that waits
+# The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+_OUTAGE_SLACK = 1.5
 
 
 class _NodeWatch(threading.Thread):
     """Probes a node until it responds. In a forked process, it is not alive."""
 
     is_down = False
+    is_silent = False  # The last probe has timed out.
 
     def __init__(self, binding: _Binding, node: _Node) -> None:
         super().__init__(daemon=True)
         self.binding, self.node = binding, node
+        self.began = self.needed_at = time.monotonic()
         self.known = threading.Event()  # is set after the first probe
         try:
             self.start()
@@ -5442,30 +5454,71 @@ class _NodeWatch(threading.Thread):
             self.known.set()
 
     def run(self) -> None:
-        for _ in range(_WATCH_PROBES):
+        while self.binding.client() and time.monotonic() < self.needed_at + _WATCH_TIME:
             seen: list[Any] = []
+            sent = time.monotonic()
             self.is_down = not self.binding.look(self.node, seen) and not seen
+            self.is_silent = time.monotonic() - sent > _CHECK_PAUSE
             self.known.set()
             time.sleep(_WATCH_PAUSE)
             if not self.is_down:
                 return
 
 
+class _CheckedSocket:
+    """Replaces the socket of a try that waits, until its response begins. It uses no second thread to end the try,
+    because a socket of gevent or eventlet belongs to one thread."""
+
+    def __init__(self, binding: _Binding, node: _Node, connection: Any, limit: float) -> None:
+        self.binding, self.node, self.connection = binding, node, connection
+        self.sock = connection.sock
+        self.limit = time.monotonic() + limit  # that of a try without a wait
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.sock, name)
+
+    def recv(self, size: int) -> Any:
+        if self.connection.sock is not self:
+            return self.sock.recv(size)
+        self.connection.sock = self.sock
+        timeout = self.sock.gettimeout()
+        deadline = time.monotonic() + timeout
+        while (left := deadline - time.monotonic()) > 0:
+            self.sock.settimeout(min(left, _CHECK_PAUSE))
+            try:
+                data = self.sock.recv(size)
+            except socket.timeout:
+                _watch_nodes(self.binding, [self.node])
+                if _is_down(self.node) and time.monotonic() >= self.limit:
+                    raise
+            else:
+                self.sock.settimeout(timeout)
+                return data
+        raise socket.timeout("timed out")
+
+
 def _is_down(node: _Node) -> bool:
     return bool(node.watch and node.watch.is_alive() and node.watch.is_down)
 
 
-def _watch_node(binding: _Binding, node: _Node) -> None:
-    if not node.watch or not node.watch.is_alive():
-        node.watch = _NodeWatch(binding, node)
+def _is_silent(node: _Node) -> bool:
+    return _is_down(node) and node.watch.is_silent
 
 
-def _is_silent(binding: _Binding, node: _Node) -> bool:
-    """A silent node would hold up each call for its whole wait, so it is probed early."""
-    node.asked_at = node.asked_at or time.monotonic()
-    if time.monotonic() - node.asked_at > _PROBE_TIMEOUT:
-        _watch_node(binding, node)
-    return _is_down(node)
+def _watch_nodes(binding: _Binding, nodes: list[_Node]) -> None:
+    for node in nodes:
+        if not node.watch or not node.watch.is_alive():
+            node.watch = _NodeWatch(binding, node)
+        node.watch.needed_at = time.monotonic()
+
+
+def _hurries(binding: _Binding, wait: float, timeout: float) -> bool:
+    """Reports whether a reserve gets only one round of tries."""
+    if not all(map(_is_down, binding.nodes)) or _is_nested():
+        return False
+    _watch_nodes(binding, binding.nodes)
+    since: float = max(node.watch.began for node in binding.nodes)
+    return time.monotonic() - since > max(wait, timeout - _OUTAGE_SLACK)
 
 
 def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:
@@ -5473,8 +5526,7 @@ def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int],
     if len(nodes) == 1:  # A load balancer can pick another node.
         return len(refusals) >= _SAMPLES
     others = [node for index, node in enumerate(nodes) if index not in refusals]
-    for node in others:
-        _watch_node(binding, node)
+    _watch_nodes(binding, others)
     for node in others:
         node.watch.known.wait(deadline - time.monotonic())
     return all(map(_is_down, others))
@@ -6203,8 +6255,13 @@ class Client:
         try:
             if not _ahead:
                 first.wait()
-            return first.decide(member) or self._call("POST", _path(key, call, scope), fields, member, **options,
-                                                      began=first.began, uncertain=first.uncertain)
+            if result := first.decide(member):
+                return result
+            # The repetition of an answer would skip the node's pause before the next lookup.
+            is_answer = "answer" in (fields.get("pays") or ())
+            return self._call("POST", _path(key, call, scope), fields, member, **options, began=first.began,
+                              uncertain=first.uncertain, begins=call == "reserve" and not fields.get("step"),
+                              may_withhold_wait=not is_answer and (first.result or {}).get("status") != 409)
         finally:
             first.has_left = True
 
@@ -6220,26 +6277,35 @@ class Client:
         return result
 
     def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False,
-              began=None, uncertain=False) -> dict:
+              began=None, uncertain=False, begins=False, may_withhold_wait=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
         held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
-        says that an earlier try may have taken effect."""
+        says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
+        With may_withhold_wait, a load balancer gets the wait only after a node has said that the key is busy, because a
+        probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
             headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = (began or time.monotonic()) + _seconds("wait", wait)
-        deadline = wait_until + _seconds("timeout", timeout)
+        wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
+        wait_until = (began or time.monotonic()) + wait
+        deadline = wait_until + timeout
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
         refusals = []  # the nodes that have said no_leader
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
         first = self._current
-        if wait and _is_silent(binding, self.nodes[first]):
+        if _is_down(self.nodes[first]):
             self._switch_from(first)
+        is_hurried = begins and _hurries(binding, wait, timeout)
         for attempt in itertools.count():
             now, first = time.monotonic(), self._current
-            index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
+            candidates = [(first + i) % count for i in range(count)]
+            if is_hurried:
+                candidates = [i for i in candidates if i not in problems and not _is_silent(self.nodes[i])]
+            if not candidates:
+                break
+            index = min(candidates, key=lambda i: max(pause_until.get(i, 0), now))
             pause = pause_until.get(index, 0) - now
             if undecided or now + max(pause, 0) >= deadline:
                 break
@@ -6249,6 +6315,9 @@ class Client:
             left = deadline - time.monotonic() - waiting
             if len(problems) < count - 1:
                 left /= 2  # for the nodes that have not been tried
+            withholds_wait = may_withhold_wait and waiting and count == 1 and binding.members > 1
+            if withholds_wait:
+                waiting = 0
             sent = False
             named = headers["Onced-Cluster"] = binding.name()
             if held and not binding.hold(held):
@@ -6258,9 +6327,12 @@ class Client:
                 limit = min(max(left, 0.05), 5)
                 binding.verify(node, named, limit)
                 connection = node.connect()
+                if waiting:
+                    connection.sock = _CheckedSocket(binding, node, connection, limit)
                 sent = True
                 response = node.send(connection, method, path, headers, body, limit + waiting)
-                node.asked_at = 0.0
+                if node.watch and response[0] < 500:
+                    node.watch.is_down = False
                 return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
@@ -6270,6 +6342,9 @@ class Client:
                 error = OncedError("unavailable", f"{cause}; set ONCED_CA to the authority of the node's certificate")
             except (OSError, http.client.HTTPException) as cause:
                 error = OncedError("unavailable", str(cause) or type(cause).__name__)
+            if withholds_wait and error.status == 409 and error.retry == "same_key":
+                may_withhold_wait = False
+                continue
             if error._refused == "no_leader" and not _is_nested():
                 refusals.append(index)
                 error.final = _is_total_outage(binding, self.nodes, refusals, deadline)
@@ -6293,16 +6368,21 @@ class Client:
             problems[index] = f"{node.url}: {error.detail}"
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
+            if attempt > 0:  # This may be more than the failure of one node.
+                _watch_nodes(binding, self.nodes)
             if self._current == index and count > 1:
                 self._switch_from(index)
-                if not quiet and _should_log(error):
+                if not quiet and not is_hurried and _should_log(error):
                     self.log.warning("a node failed; continuing with the next one: %s", problems[index])
             elif attempt == 0 and not self._down_until and not quiet and _should_log(error):
                 self.log.warning("a node failed; trying again: %s", problems[index])
         if (problems or undecided) and not quiet:
             self._down_until = time.monotonic() + CALL_TIMEOUT
-        detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
+        summary = "all nodes are down" if is_hurried else "no node processed the call in time"
+        detail = undecided or "; ".join([summary, *{**problems, **foreign}.values()])
         error = OncedError("unavailable", detail, retry_after=1)
+        if is_hurried:
+            error._refused = "no_leader"
         error.uncertain = uncertain
         raise error
 

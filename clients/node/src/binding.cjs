@@ -49,6 +49,11 @@ class Binding {
     return this.#cluster ?? unknownCluster
   }
 
+  /** @returns {boolean} whether one address stands for several nodes, so that a probe can reach another one than a try */
+  get isBalanced() {
+    return this.names.length === 1 && this.#members > 1
+  }
+
   /** @returns {boolean} whether the cluster is a developer's single node */
   get #isLocal() {
     return this.isLoopback && this.#members === 1 && !this.isPinned

@@ -15,7 +15,7 @@ const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./lim
 const { registerOperation } = require('./named.cjs')
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
-const { Outage, refusalReason, turnedAway } = require('./outage.cjs')
+const { Outage, isBusy, refusalReason, turnedAway } = require('./outage.cjs')
 const { awaitCalls } = require('./running.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { readSubject, subjectFields } = require('./subject.cjs')
@@ -75,8 +75,10 @@ class Client {
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
+    // The repetition of an answer would skip the node's pause before the next lookup.
+    const more = { wait: maxWait, mayJoin: true, begins: !fields.step, mayWithholdWait: !pays?.answer }
     try {
-      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait, mayJoin: true })
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
@@ -225,24 +227,28 @@ class Client {
   /**
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
    * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
-   * keep the process alive. With mayJoin, its first try can be part of a batch.
+   * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
+   * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background, mayJoin } = more
+    const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
+    let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
     const isOrphan = () => held && !this.#binding.hold(held)
-    const joined = mayJoin && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    const isHurried = begins && this.#outage.hurries(wait, timeout)
+    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
     if (joined) {
       const share = readShare(await joined, isValid, wait)
       if (share.result) return share.result
       uncertain = Boolean(share.uncertain)
       reason = 'its batch took too long'
+      if ((await joined).json?.status === 409) mayWithholdWait = false
     }
-    if (wait && this.#outage.isSilent(this.#current)) this.#switchFrom(this.#current)
+    if (this.#outage.isDown(this.#current)) this.#switchFrom(this.#current)
     const first = this.#current
     const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
@@ -256,16 +262,20 @@ class Client {
       reason = 'no node has named its cluster'
       await awaitChoice(this.#binding.bind())
     }
-    for (;;) {
+    for (let failures = 0; ;) {
       const now = performance.now()
-      const node = [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
-      if (Math.max(node.notBefore, now) >= deadline || background?.aborted) break
+      const candidates = nodes.filter(({ index, tries }) => !isHurried || !tries && !this.#outage.isSilent(index))
+      const node = candidates.sort((a, b) => a.notBefore - b.notBefore)[0]
+      if (!node || Math.max(node.notBefore, now) >= deadline || background?.aborted) break
       if (node.notBefore > now) await sleep(node.notBefore - now, Boolean(background))
       const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
       const left = deadline - waitLeft - performance.now()
       // Leave time for the nodes that have not been tried.
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const request = requests(waitLeft)[node.index]
+      const withholdsWait = mayWithholdWait && this.#binding.isBalanced
+      const nodeWait = withholdsWait ? 0 : waitLeft
+      const request = requests(nodeWait)[node.index]
+      if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background
       if (isOrphan()) {
         const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
@@ -274,13 +284,17 @@ class Client {
       let result
       try {
         this.#batches.inFlight++
-        result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+        result = await this.#binding.call(node.index, request, Math.max(limit, 50) + nodeWait)
       } finally {
         this.#batches.inFlight--
       }
-      if (result.status) this.#outage.askedAt[node.index] = 0
+      if (result.status < 500) this.#outage.responded(node.index)
       if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
+      if (withholdsWait && isBusy(result.status, result.json)) {
+        mayWithholdWait = false
+        continue
+      }
       const error = errorOf(result)
       if (error) throw Object.assign(error, { uncertain })
       const refused = result.json?.refused
@@ -289,7 +303,7 @@ class Client {
       if (refusalReason(result.json)) {
         const isFinal = refused !== 'no_leader' || await within(deadline - performance.now(), this.#outage.isTotal(node, nodes))
         // Another call may have switched to a node before it was known to be down.
-        if (this.#outage.down[this.#current]) this.#current = node.index
+        if (this.#outage.isDown(this.#current)) this.#current = node.index
         if (isFinal) throw turnedAway(result.json, uncertain)
         if (nodes.length === 1) continue // The other nodes behind a load balancer need no pause.
       }
@@ -305,16 +319,21 @@ class Client {
       }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
+      if (++failures > 1) this.#outage.watchAll() // This may be more than the failure of one node.
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#switchFrom(node.index)
         if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused) { // Developers need the error early.
+      } else if (this.nodes.length === 1 && node.tries === 1 && !background && !refused && !isHurried) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
         const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
         this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
       }
     }
     if (foreign && foreign !== reason) reason += `; ${foreign}`
+    if (isHurried) {
+      const detail = `all nodes are down: ${reason ?? 'no response in time'}`
+      throw turnedAway({ detail, retry_after: 1, refused: 'no_leader' }, uncertain)
+    }
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
   }
@@ -322,7 +341,7 @@ class Client {
   /** Makes later calls start with the next node that is not down. */
   #switchFrom(index) {
     do this.#current = (this.#current + 1) % this.nodes.length
-    while (this.#outage.down[this.#current] && this.#current !== index)
+    while (this.#outage.isDown(this.#current) && this.#current !== index)
   }
 
   async #sendBatch(body, timeout) {
@@ -335,16 +354,16 @@ class Client {
 
   /**
    * Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. If it
-   * has a signal, it runs in the background, and does not keep the process alive.
+   * has a signal, it runs in the background, and does not keep the process alive. check is like that of Outage.
    */
-  #send({ body, index, ...options }, timeout) {
+  #send({ body, index, check, ...options }, timeout) {
     const isProbe = index !== undefined
     if (isProbe) Object.assign(options, this.nodes[index])
     if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
     return new Promise(resolve => {
       let unsent = true
       const advice = error => /CERT|UNABLE_TO_VERIFY/.test(error.code) ? "; set ONCED_CA to the authority of the node's certificate" : ''
-      const fail = error => resolve({ error: (error.message || error.code) + advice(error), unsent })
+      const fail = (error, timedOut) => resolve({ error: (error.message || error.code) + advice(error), unsent, timedOut })
       const isSecure = options.protocol === 'https:'
       const agent = !isProbe && this.#agents[Number(isSecure)]
       const request = (isSecure ? https : http).request(Object.assign(options, { agent }), response => {
@@ -356,11 +375,14 @@ class Client {
         })
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
-      const timer = setTimeout(async () => {
+      const abandon = async () => {
         await scheduler.yield() // If a handler has blocked the event loop, the response can be waiting to be read.
-        fail(new Error('no response in time'))
+        fail(new Error('no response in time'), true)
         request.destroy() // An error could reach a socket that has just lost its listeners, and end the process.
-      }, timeout + transferTime)
+      }
+      const timer = setTimeout(abandon, timeout + transferTime)
+      const checks = check?.(abandon)
+      if (checks) request.on('close', () => clearInterval(checks))
       if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
         if (options.signal) socket.unref()

@@ -1,7 +1,13 @@
-// Decides when a call gives up after a node has turned its key away (spec §3.8).
+// Decides when a call or a try gives up before its deadline (spec §3.8). Probes in the background find out which nodes
+// are down, because a try would wait long for a silent one.
 //
-// A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or
-// is down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+// A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has
+// refused it or is down.
+//
+// A try with a wait outlasts its usual time limit only while its node is not down.
+//
+// If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
+// ones. These tries find a node that is back, even if a proxy does not pass the probes.
 'use strict'
 
 const { probeTimeout, samples } = require('./binding.cjs')
@@ -11,24 +17,30 @@ const { frames } = require('./nesting.cjs')
 const { enclosingCalls } = require('./running.cjs')
 
 /** @typedef {{ index: number, notBefore: number, refusals?: number }} NodeOfCall */
+/** @typedef {{ began: number, neededAt: number, known?: Promise<void>, isDown?: boolean, isSilent?: boolean }} Watch */
 
 const watchPause = 300
-const watchProbes = 200 // The limit ends the watch of a client that nobody uses or closes.
+const watchTime = 3_600_000 // after which a watch ends if nobody has needed it
+const checkPause = 1000 // between the probes for a try that waits
+// The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+const outageSlack = 1500
 
-/** @type {(problem: any) => unknown} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
-const refusalReason = problem => !frames.getStore() && enclosingCalls().length === 0 && problem?.refused
+/** @type {() => boolean} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
+const isNested = () => Boolean(frames.getStore()) || enclosingCalls().length > 0
+
+/** @type {(problem: any) => unknown} */
+const refusalReason = problem => !isNested() && problem?.refused
+
+/** @type {(status: number, problem: any) => boolean} reports whether a wait can outlast the reason for a refusal */
+const isBusy = (status, problem) => status === 409 && problem?.retry === 'same_key'
 
 /** @type {(problem: any, uncertain: boolean) => Error} */
 const turnedAway = (problem, uncertain) =>
   Object.assign(new OncedError('unavailable', problem.detail, problem), { uncertain, fromNode: true, refused: problem.refused })
 
 class Outage {
-  /** @type {boolean[]} by the index of the node */
-  down = []
-  /** @type {Promise<void>[]} Each one is resolved after its first probe. */
+  /** @type {Watch[]} by the index of the node */
   #watches = []
-  /** @type {number[]} since when a call with a wait has had no response from each node, or 0 */
-  askedAt = []
   probes = new AbortController()
 
   /** @param {import('./binding.cjs').Binding} binding */
@@ -41,26 +53,72 @@ class Outage {
     node.refusals = (node.refusals ?? 0) + 1
     if (nodes.length === 1) return node.refusals >= samples // A load balancer can pick another node.
     const others = nodes.filter(other => !other.refusals)
-    await Promise.all(others.map(({ index }) => this.#watches[index] ??= this.#watch(index)))
-    const lost = others.filter(({ index }) => this.down[index])
+    await Promise.all(others.map(({ index }) => this.#watch(index).known))
+    const lost = others.filter(({ index }) => this.isDown(index))
     for (const other of lost) other.notBefore = performance.now() + 2000 // after the next try of this node
     return lost.length === others.length
   }
 
-  /** @type {(index: number) => boolean} A silent node would hold up each call for its whole wait, so it is probed early. */
-  isSilent(index) {
-    this.askedAt[index] ||= performance.now()
-    if (performance.now() - this.askedAt[index] > probeTimeout) this.#watches[index] ??= this.#watch(index)
-    return this.down[index]
+  /** @type {(index: number) => boolean | undefined} */
+  isDown(index) {
+    return this.#watches[index]?.isDown
   }
 
-  /** @type {(index: number, left?: number) => Promise<void>} probes a node, and goes on in the background until it responds */
-  async #watch(index, left = watchProbes) {
+  /** @type {(index: number) => boolean | undefined} reports whether a node is down, and lets its probes time out */
+  isSilent(index) {
+    return this.isDown(index) && this.#watches[index].isSilent
+  }
+
+  /** @type {(index: number) => void} records that a node has decided a call */
+  responded(index) {
+    if (this.isDown(index)) this.#watches[index].isDown = false
+  }
+
+  /** @type {(wait: number, timeout: number) => boolean} reports whether a reserve gets only one round of tries */
+  hurries(wait, timeout) {
+    if (!this.binding.names.every((_, index) => this.isDown(index)) || isNested()) return false
+    const since = Math.max(...this.watchAll().map(watch => watch.began))
+    return performance.now() - since > Math.max(wait, timeout - outageSlack)
+  }
+
+  /** @returns {Watch[]} */
+  watchAll() {
+    return this.binding.names.map((_, index) => this.#watch(index))
+  }
+
+  /**
+   * Probes the node of a try that waits. Calls abandon if that node is down after the try's usual time limit.
+   * @param {number} index
+   * @param {number} limit
+   * @param {() => void} abandon
+   * @returns {NodeJS.Timeout} an interval that the caller must clear
+   */
+  check(index, limit, abandon) {
+    let waited = 0
+    return setInterval(() => {
+      waited += checkPause
+      if (this.#watch(index).isDown && waited >= limit) abandon()
+    }, checkPause).unref()
+  }
+
+  /** @type {(index: number) => Watch} probes a node until it responds. known is resolved after the first probe. */
+  #watch(index) {
+    const now = performance.now()
+    const watch = this.#watches[index] ??= { began: now, neededAt: now }
+    watch.neededAt = now
+    watch.known ??= this.#probe(index, watch)
+    return watch
+  }
+
+  /** @type {(index: number, watch: Watch) => Promise<void>} */
+  async #probe(index, watch) {
     const { signal } = this.probes
-    const { identity, isMute } = await this.binding.probe(index, probeTimeout, signal)
-    this.down[index] = !identity && !isMute && left > 0 && !signal.aborted
+    const { identity, isMute, timedOut } = await this.binding.probe(index, probeTimeout, signal)
+    const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
+    watch.isDown = !identity && !isMute && isNeeded
+    watch.isSilent = timedOut
     sleep(watchPause, true).then(() => {
-      if (this.down[index]) this.#watch(index, left - 1)
+      if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
   }
@@ -76,4 +134,4 @@ function shouldLog(error) {
   return true
 }
 
-module.exports = { Outage, refusalReason, shouldLog, turnedAway }
+module.exports = { Outage, isBusy, refusalReason, shouldLog, turnedAway }

@@ -27,12 +27,9 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 	if r.Wait > 0 {
 		watched = append(watched, fsm.GuardIDs(r.Tenant, r.Subject)...)
 	}
-	switch {
-	case r.Wait == 0 || r.Pays == nil || r.Step != nil:
-	case r.Pays.Answer.Token == 0:
+	// An answer ends its own question. That must not wake it, because the service needs a pause before the next one.
+	if r.Wait > 0 && r.Pays != nil && r.Step == nil && r.Pays.Answer.Token == 0 {
 		watched = append(watched, fsm.OrderID(r.Subject))
-	default: // The answer itself changes rows, and the service needs a pause before the next question.
-		watched = nil
 	}
 	end := onced.Instant(k.wall()).Add(r.Wait)
 	err := k.repeatWhileRunning(ctx, watched, r.Wait, func() (running *onced.Record, err error) {

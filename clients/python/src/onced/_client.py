@@ -35,7 +35,7 @@ from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
 from ._orders import Pays
-from ._outage import _is_down, _is_silent, _is_total_outage, _should_log
+from ._outage import _CheckedSocket, _hurries, _is_down, _is_silent, _is_total_outage, _should_log, _watch_nodes
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
@@ -242,8 +242,13 @@ class Client:
         try:
             if not _ahead:
                 first.wait()
-            return first.decide(member) or self._call("POST", _path(key, call, scope), fields, member, **options,
-                                                      began=first.began, uncertain=first.uncertain)
+            if result := first.decide(member):
+                return result
+            # The repetition of an answer would skip the node's pause before the next lookup.
+            is_answer = "answer" in (fields.get("pays") or ())
+            return self._call("POST", _path(key, call, scope), fields, member, **options, began=first.began,
+                              uncertain=first.uncertain, begins=call == "reserve" and not fields.get("step"),
+                              may_withhold_wait=not is_answer and (first.result or {}).get("status") != 409)
         finally:
             first.has_left = True
 
@@ -259,26 +264,35 @@ class Client:
         return result
 
     def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False,
-              began=None, uncertain=False) -> dict:
+              began=None, uncertain=False, begins=False, may_withhold_wait=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
         held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
-        says that an earlier try may have taken effect."""
+        says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
+        With may_withhold_wait, a load balancer gets the wait only after a node has said that the key is busy, because a
+        probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
             headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = (began or time.monotonic()) + _seconds("wait", wait)
-        deadline = wait_until + _seconds("timeout", timeout)
+        wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
+        wait_until = (began or time.monotonic()) + wait
+        deadline = wait_until + timeout
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
         refusals = []  # the nodes that have said no_leader
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
         first = self._current
-        if wait and _is_silent(binding, self.nodes[first]):
+        if _is_down(self.nodes[first]):
             self._switch_from(first)
+        is_hurried = begins and _hurries(binding, wait, timeout)
         for attempt in itertools.count():
             now, first = time.monotonic(), self._current
-            index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
+            candidates = [(first + i) % count for i in range(count)]
+            if is_hurried:
+                candidates = [i for i in candidates if i not in problems and not _is_silent(self.nodes[i])]
+            if not candidates:
+                break
+            index = min(candidates, key=lambda i: max(pause_until.get(i, 0), now))
             pause = pause_until.get(index, 0) - now
             if undecided or now + max(pause, 0) >= deadline:
                 break
@@ -288,6 +302,9 @@ class Client:
             left = deadline - time.monotonic() - waiting
             if len(problems) < count - 1:
                 left /= 2  # for the nodes that have not been tried
+            withholds_wait = may_withhold_wait and waiting and count == 1 and binding.members > 1
+            if withholds_wait:
+                waiting = 0
             sent = False
             named = headers["Onced-Cluster"] = binding.name()
             if held and not binding.hold(held):
@@ -297,9 +314,12 @@ class Client:
                 limit = min(max(left, 0.05), 5)
                 binding.verify(node, named, limit)
                 connection = node.connect()
+                if waiting:
+                    connection.sock = _CheckedSocket(binding, node, connection, limit)
                 sent = True
                 response = node.send(connection, method, path, headers, body, limit + waiting)
-                node.asked_at = 0.0
+                if node.watch and response[0] < 500:
+                    node.watch.is_down = False
                 return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
@@ -309,6 +329,9 @@ class Client:
                 error = OncedError("unavailable", f"{cause}; set ONCED_CA to the authority of the node's certificate")
             except (OSError, http.client.HTTPException) as cause:
                 error = OncedError("unavailable", str(cause) or type(cause).__name__)
+            if withholds_wait and error.status == 409 and error.retry == "same_key":
+                may_withhold_wait = False
+                continue
             if error._refused == "no_leader" and not _is_nested():
                 refusals.append(index)
                 error.final = _is_total_outage(binding, self.nodes, refusals, deadline)
@@ -332,16 +355,21 @@ class Client:
             problems[index] = f"{node.url}: {error.detail}"
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
+            if attempt > 0:  # This may be more than the failure of one node.
+                _watch_nodes(binding, self.nodes)
             if self._current == index and count > 1:
                 self._switch_from(index)
-                if not quiet and _should_log(error):
+                if not quiet and not is_hurried and _should_log(error):
                     self.log.warning("a node failed; continuing with the next one: %s", problems[index])
             elif attempt == 0 and not self._down_until and not quiet and _should_log(error):
                 self.log.warning("a node failed; trying again: %s", problems[index])
         if (problems or undecided) and not quiet:
             self._down_until = time.monotonic() + CALL_TIMEOUT
-        detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
+        summary = "all nodes are down" if is_hurried else "no node processed the call in time"
+        detail = undecided or "; ".join([summary, *{**problems, **foreign}.values()])
         error = OncedError("unavailable", detail, retry_after=1)
+        if is_hurried:
+            error._refused = "no_leader"
         error.uncertain = uncertain
         raise error
 

@@ -1,31 +1,45 @@
-"""Decides when a call gives up after a node has turned its key away (section 3.8 of the specification).
+"""Decides when a call or a try gives up before its deadline (section 3.8 of the specification). Probes in the background
+find out which nodes are down, because a try would wait long for a silent one.
 
-A node without a leader may be cut off while the others work, so the call ends only when each node has refused it or is
-down. Probes in the background find out which nodes are down, because a try would wait long for a silent one.
+A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has refused
+it or is down.
+
+A try with a wait outlasts its usual time limit only while its node is not down.
+
+If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
+ones. These tries find a node that is back, even if a proxy does not pass the probes.
 """
 
 from __future__ import annotations
 
+import socket
 import threading
 import time
 from typing import Any
 
 from ._binding import _PROBE_TIMEOUT, _SAMPLES, _Binding
 from ._errors import OncedError
+from ._nesting import _is_nested
 from ._transport import _Node
 
-_WATCH_PAUSE = 0.3  # seconds
-_WATCH_PROBES = 200  # The limit ends the watch of a client that nobody uses.
+# These times are in seconds.
+_WATCH_PAUSE = 0.3
+_WATCH_TIME = 3600  # after which a watch ends if nobody has needed it
+_CHECK_PAUSE = 1  # between the probes for a try that waits
+# The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+_OUTAGE_SLACK = 1.5
 
 
 class _NodeWatch(threading.Thread):
     """Probes a node until it responds. In a forked process, it is not alive."""
 
     is_down = False
+    is_silent = False  # The last probe has timed out.
 
     def __init__(self, binding: _Binding, node: _Node) -> None:
         super().__init__(daemon=True)
         self.binding, self.node = binding, node
+        self.began = self.needed_at = time.monotonic()
         self.known = threading.Event()  # is set after the first probe
         try:
             self.start()
@@ -33,30 +47,71 @@ class _NodeWatch(threading.Thread):
             self.known.set()
 
     def run(self) -> None:
-        for _ in range(_WATCH_PROBES):
+        while self.binding.client() and time.monotonic() < self.needed_at + _WATCH_TIME:
             seen: list[Any] = []
+            sent = time.monotonic()
             self.is_down = not self.binding.look(self.node, seen) and not seen
+            self.is_silent = time.monotonic() - sent > _CHECK_PAUSE
             self.known.set()
             time.sleep(_WATCH_PAUSE)
             if not self.is_down:
                 return
 
 
+class _CheckedSocket:
+    """Replaces the socket of a try that waits, until its response begins. It uses no second thread to end the try,
+    because a socket of gevent or eventlet belongs to one thread."""
+
+    def __init__(self, binding: _Binding, node: _Node, connection: Any, limit: float) -> None:
+        self.binding, self.node, self.connection = binding, node, connection
+        self.sock = connection.sock
+        self.limit = time.monotonic() + limit  # that of a try without a wait
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.sock, name)
+
+    def recv(self, size: int) -> Any:
+        if self.connection.sock is not self:
+            return self.sock.recv(size)
+        self.connection.sock = self.sock
+        timeout = self.sock.gettimeout()
+        deadline = time.monotonic() + timeout
+        while (left := deadline - time.monotonic()) > 0:
+            self.sock.settimeout(min(left, _CHECK_PAUSE))
+            try:
+                data = self.sock.recv(size)
+            except socket.timeout:
+                _watch_nodes(self.binding, [self.node])
+                if _is_down(self.node) and time.monotonic() >= self.limit:
+                    raise
+            else:
+                self.sock.settimeout(timeout)
+                return data
+        raise socket.timeout("timed out")
+
+
 def _is_down(node: _Node) -> bool:
     return bool(node.watch and node.watch.is_alive() and node.watch.is_down)
 
 
-def _watch_node(binding: _Binding, node: _Node) -> None:
-    if not node.watch or not node.watch.is_alive():
-        node.watch = _NodeWatch(binding, node)
+def _is_silent(node: _Node) -> bool:
+    return _is_down(node) and node.watch.is_silent
 
 
-def _is_silent(binding: _Binding, node: _Node) -> bool:
-    """A silent node would hold up each call for its whole wait, so it is probed early."""
-    node.asked_at = node.asked_at or time.monotonic()
-    if time.monotonic() - node.asked_at > _PROBE_TIMEOUT:
-        _watch_node(binding, node)
-    return _is_down(node)
+def _watch_nodes(binding: _Binding, nodes: list[_Node]) -> None:
+    for node in nodes:
+        if not node.watch or not node.watch.is_alive():
+            node.watch = _NodeWatch(binding, node)
+        node.watch.needed_at = time.monotonic()
+
+
+def _hurries(binding: _Binding, wait: float, timeout: float) -> bool:
+    """Reports whether a reserve gets only one round of tries."""
+    if not all(map(_is_down, binding.nodes)) or _is_nested():
+        return False
+    _watch_nodes(binding, binding.nodes)
+    since: float = max(node.watch.began for node in binding.nodes)
+    return time.monotonic() - since > max(wait, timeout - _OUTAGE_SLACK)
 
 
 def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:
@@ -64,8 +119,7 @@ def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int],
     if len(nodes) == 1:  # A load balancer can pick another node.
         return len(refusals) >= _SAMPLES
     others = [node for index, node in enumerate(nodes) if index not in refusals]
-    for node in others:
-        _watch_node(binding, node)
+    _watch_nodes(binding, others)
     for node in others:
         node.watch.known.wait(deadline - time.monotonic())
     return all(map(_is_down, others))

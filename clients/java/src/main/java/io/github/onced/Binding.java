@@ -31,8 +31,8 @@ final class Binding {
         cluster = pin;
     }
 
-    /** Chooses the cluster, unless there already is one. */
-    void choose(Deadline deadline) throws InterruptedException {
+    /** Chooses the cluster, unless there already is one. It runs unreachable whenever no node has responded. */
+    void choose(Deadline deadline, Runnable unreachable) throws InterruptedException {
         Map<URI, String> notes = new ConcurrentHashMap<>();
         while (cluster.isEmpty()) {
             List<Sighting> seen = survey(node -> () -> sample(node, notes));
@@ -41,6 +41,7 @@ final class Binding {
             if (found.size() == 1) {
                 replace("", found.get(0));
             } else if (seen.isEmpty() && !deadline.hasPassed()) {
+                unreachable.run();
                 Thread.sleep(250);
             } else {
                 throw OncedException.unavailable("cannot tell which cluster to use: " + notes

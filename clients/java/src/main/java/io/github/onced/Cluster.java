@@ -19,12 +19,13 @@ final class Cluster {
     private final List<URI> nodes;
     private final Binding binding;
     private final AtomicInteger preferred = new AtomicInteger();
-    private final Outage outage = new Outage();
+    private final Outage outage;
 
     Cluster(List<URI> nodes, Binding binding, Duration timeout) {
         this.nodes = nodes;
         this.timeout = timeout;
         this.binding = binding;
+        outage = new Outage(binding, nodes, tasks);
     }
 
     /** Reserves a key with a new owner. After a failure, it cancels that owner if a try may have taken effect. */
@@ -79,19 +80,28 @@ final class Cluster {
         Map<URI, String> failures = new TreeMap<>();
         List<URI> refusals = new ArrayList<>(); // the nodes that have said no_leader
         int first = preferred.get();
+        // A nested call keeps trying, because its failure would leave the outer outcome unknown.
+        boolean hurried = action.equals("reserve") && !Operation.NESTED.get() && outage.hasLasted(limit);
         try {
             for (int tries = 0; tries == 0 || !deadline.hasPassed(); tries++) {
+                if (hurried || tries > 1) { // This may be more than the failure of one node.
+                    outage.watchAll();
+                }
+                if (hurried && tries == nodes.size()) {
+                    throw OncedException.unavailable("all nodes are down: " + failures, null);
+                }
                 int index = (first + tries) % nodes.size();
-                binding.choose(deadline);
-                // A node that hangs must leave time for those that have not been tried.
-                long share = deadline.millis() / (tries < nodes.size() - 1 ? 2 : 1);
-                long millis = Math.max(Math.min(share, TRY_MILLIS), 50);
                 URI node = nodes.get(index);
                 // A holder tries every node, and so does a reserve after its first round.
-                if (action.equals("reserve") && tries < nodes.size() && outage.down.contains(node)) {
+                boolean skipsDown = action.equals("reserve") && tries < nodes.size() && outage.down.containsKey(node);
+                if (hurried ? outage.silent.contains(node) : skipsDown) {
                     preferred.compareAndSet(index, (index + 1) % nodes.size());
                     continue;
                 }
+                binding.choose(hurried ? Deadline.after(Duration.ZERO) : deadline, outage::watchAll);
+                // A node that hangs must leave time for those that have not been tried.
+                long share = deadline.millis() / (tries < nodes.size() - 1 ? 2 : 1);
+                long millis = Math.max(Math.min(share, TRY_MILLIS), 50);
                 Reply reply = binding.send(node, key, action, body.toString(), millis);
                 if (reply.accepts(action)) {
                     return reply;
@@ -100,7 +110,7 @@ final class Cluster {
                 String refused = reply.json().path("refused").asText();
                 if (!refused.isEmpty() && !Operation.NESTED.get()) {
                     refusals.add(node);
-                    if (!refused.equals("no_leader") || outage.isTotal(binding, nodes, refusals)) {
+                    if (!refused.equals("no_leader") || outage.isTotal(refusals)) {
                         throw new OncedException("unavailable", Retry.SAME_KEY, reply.detail(), null, reply.json());
                     }
                     if (nodes.size() == 1) { // The other nodes behind a load balancer need no pause.
@@ -109,7 +119,7 @@ final class Cluster {
                 }
                 unsure.compareAndSet(false, !reply.hadNoEffect());
                 preferred.compareAndSet(index, (index + 1) % nodes.size());
-                if (failures.putIfAbsent(node, reply.detail()) == null && refused.isEmpty()) {
+                if (failures.putIfAbsent(node, reply.detail()) == null && refused.isEmpty() && !hurried) {
                     Onced.LOG.log(Level.WARNING, "a call to " + node + " failed: " + reply.detail());
                 }
                 if ((tries + 1) % nodes.size() == 0) {

@@ -27,6 +27,10 @@ final class Tasks {
         }
     }
 
+    boolean isClosed() {
+        return closed.get();
+    }
+
     void end() {
         if (running.decrementAndGet() == 0) {
             drained.complete(null);
