@@ -35,7 +35,7 @@ from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
 from ._orders import Pays
-from ._outage import _CheckedSocket, _hurries, _is_down, _is_silent, _is_total_outage, _should_log, _watch_nodes
+from ._outage import _CheckedSocket, _hurries, _is_down, _is_silent, _is_total_outage, _note_wait, _should_log, _watch_nodes
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
@@ -282,6 +282,8 @@ class Client:
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
         first = self._current
+        if wait:
+            _note_wait(binding, self.nodes[first])
         if _is_down(self.nodes[first]):
             self._switch_from(first)
         is_hurried = begins and _hurries(binding, wait, timeout)
@@ -315,9 +317,12 @@ class Client:
                 binding.verify(node, named, limit)
                 connection = node.connect()
                 if waiting:
-                    connection.sock = _CheckedSocket(binding, node, connection, limit)
+                    # The first try can have begun in a batch.
+                    since = began if began and attempt == 0 else time.monotonic()
+                    connection.sock = _CheckedSocket(binding, node, connection, since + limit)
                 sent = True
                 response = node.send(connection, method, path, headers, body, limit + waiting)
+                node.asked_at = 0.0
                 if node.watch and response[0] < 500:
                     node.watch.is_down = False
                 return self._accept(node, named, *response, member)

@@ -62,10 +62,10 @@ class _CheckedSocket:
     """Replaces the socket of a try that waits, until its response begins. It uses no second thread to end the try,
     because a socket of gevent or eventlet belongs to one thread."""
 
-    def __init__(self, binding: _Binding, node: _Node, connection: Any, limit: float) -> None:
+    def __init__(self, binding: _Binding, node: _Node, connection: Any, usual_end: float) -> None:
         self.binding, self.node, self.connection = binding, node, connection
         self.sock = connection.sock
-        self.limit = time.monotonic() + limit  # that of a try without a wait
+        self.usual_end = usual_end  # of a try without a wait
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.sock, name)
@@ -77,12 +77,13 @@ class _CheckedSocket:
         timeout = self.sock.gettimeout()
         deadline = time.monotonic() + timeout
         while (left := deadline - time.monotonic()) > 0:
-            self.sock.settimeout(min(left, _CHECK_PAUSE))
+            usual_left = self.usual_end - time.monotonic()
+            self.sock.settimeout(min(left, _CHECK_PAUSE, usual_left if usual_left > 0 else left))
             try:
                 data = self.sock.recv(size)
             except socket.timeout:
                 _watch_nodes(self.binding, [self.node])
-                if _is_down(self.node) and time.monotonic() >= self.limit:
+                if _is_down(self.node) and time.monotonic() >= self.usual_end:
                     raise
             else:
                 self.sock.settimeout(timeout)
@@ -103,6 +104,13 @@ def _watch_nodes(binding: _Binding, nodes: list[_Node]) -> None:
         if not node.watch or not node.watch.is_alive():
             node.watch = _NodeWatch(binding, node)
         node.watch.needed_at = time.monotonic()
+
+
+def _note_wait(binding: _Binding, node: _Node) -> None:
+    """Probes a node that has left calls with a wait without any response, so that later ones can avoid it."""
+    node.asked_at = node.asked_at or time.monotonic()
+    if time.monotonic() - node.asked_at > _PROBE_TIMEOUT:
+        _watch_nodes(binding, [node])
 
 
 def _hurries(binding: _Binding, wait: float, timeout: float) -> bool:

@@ -2,14 +2,19 @@ package io.github.onced;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
-/** Tests new keys that are turned away. */
+/** Tests new keys that are turned away, or that find all nodes down. */
 @Timeout(60)
 class OutageTest {
     private static final String CLUSTER = "0123456789abcdef0123456789abcdef";
@@ -43,6 +48,26 @@ class OutageTest {
         try (var nodes = start(3, "no_leader", Integer.MAX_VALUE); var onced = connect(nodes)) {
             assertEquals(7, run(onced));
             assertEquals(List.of(2), completes);
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {CLUSTER, ""})
+    void aLongOutageRefusesNewKeysAtOnce(String pin) throws IOException {
+        down = List.of(0, 1, 2);
+        try (var nodes = start(3, "", 0); var onced = new Onced.Builder(Map.of(), Duration.ofSeconds(2))
+                .nodes(nodes.urls.toArray(String[]::new)).token(nodes.token).clusterId(pin).build()) {
+            long began = System.nanoTime();
+            assertRefused(onced);
+            assertTrue(System.nanoTime() - began > 1_900_000_000, "a short restart would not be bridged");
+            do { // The class has a time limit.
+                began = System.nanoTime();
+                assertRefused(onced);
+            } while (System.nanoTime() - began > 1_900_000_000);
+            down = List.of();
+            if (!pin.isEmpty()) {
+                assertEquals(7, run(onced));
+            }
         }
     }
 

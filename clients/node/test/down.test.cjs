@@ -1,0 +1,114 @@
+// Tests nodes that are frozen or down, with proxies in front of one node.
+'use strict'
+
+const assert = require('node:assert/strict')
+const { randomUUID } = require('node:crypto')
+const { text } = require('node:stream/consumers')
+const { after, before, describe, it } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+const { Client } = require('../onced.cjs')
+const { listen, send, startNode } = require('./helper.cjs')
+
+// A call that stays with a frozen node takes a minute, which exceeds the time limit.
+describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
+  let node
+  before(async () => { node = await startNode() })
+  after(() => node.stop())
+
+  /** state.fault returns what happens to a request: 'freeze', 'break', or nothing. state.tries has the reserves. */
+  async function setUp(t, count, members = 1) {
+    const state = { fault: () => {}, tries: [] }
+    const proxies = await Promise.all(Array.from({ length: count }, (_, index) => listen(async (req, res) => {
+      const body = await text(req)
+      const isTry = req.url.endsWith('/reserve')
+      if (isTry) state.tries.push({ index, waits: JSON.parse(body).wait !== '0ms' })
+      const fault = state.fault(index, isTry)
+      if (fault === 'break') res.destroy()
+      if (fault) return
+      const answer = await send(node.url, { method: req.method, path: req.url, headers: Object.entries(req.headers), body })
+      if (state.fault(index, false)) return
+      const headers = answer.headers.filter(([name]) => name.toLowerCase() !== 'onced-members')
+      res.writeHead(answer.status, { ...Object.fromEntries(headers), 'onced-members': members }).end(answer.body)
+    }, t)))
+    const client = new Client({ nodes: proxies.map(({ url }) => url), log: { warn() {} } })
+    await client.once(randomUUID(), () => 1)
+    state.tries = []
+    const close = () => {
+      state.fault = () => {}
+      return client.close()
+    }
+    return { client, state, close, key: randomUUID() }
+  }
+
+  it('cost a new key one try, whatever its wait', async t => {
+    const { client, state, close, key } = await setUp(t, 2)
+    state.fault = index => index === 0 && 'freeze'
+    const began = performance.now()
+    await client.reserve(key, { wait: '60s' })
+    assert.ok(performance.now() - began > 4900, 'the try has become shorter')
+    await close()
+  })
+
+  it('lose a duplicate that is already waiting', async t => {
+    const { client, state, close, key } = await setUp(t, 2)
+    const { token } = await client.reserve(key, { lease: '5m' })
+    const duplicate = client.reserve(key, { wait: '60s' })
+    await sleep(6500) // A node that responds to probes keeps it.
+    assert.equal(state.tries.length, 2)
+    state.fault = index => index === 0 && 'freeze'
+    const direct = new Client({ nodes: [node.url] })
+    await direct.complete(key, token, { status: 201, headers: [], body: '' })
+    assert.ok((await duplicate).replayed)
+    await Promise.all([close(), direct.close()])
+  })
+
+  it('get no wait behind a load balancer until the key is busy', async t => {
+    const { client, state, close, key } = await setUp(t, 1, 3)
+    state.fault = (_, isTry) => isTry && state.tries.length === 1 && 'freeze'
+    await client.reserve(key, { wait: '60s' })
+    await assert.rejects(client.reserve(key, { wait: '2s' }), { code: 'request_in_progress' })
+    assert.deepEqual(state.tries.map(({ waits }) => waits), [false, false, false, true])
+    await close()
+  })
+
+  for (const fault of ['break', 'freeze']) {
+    it(`refuse new keys at once after a whole wait: ${fault}`, async t => {
+      const { client, state, close, key } = await setUp(t, 3)
+      client.timeout = 2000
+      state.fault = () => fault
+      const errors = []
+      while (!errors.at(-1)?.refused) errors.push(await client.reserve(key, { wait: '1s' }).catch(error => error))
+      assert.ok(errors.length > 1)
+      assert.match(errors.at(-1).message, /all nodes are down/)
+      state.tries = []
+      await assert.rejects(client.reserve(key, { wait: '1s' }), { code: 'unavailable' })
+      assert.ok(state.tries.length <= (fault === 'break' ? 3 : 0))
+
+      state.fault = () => {}
+      client.timeout = 30_000
+      await client.reserve(randomUUID(), { wait: '1s' })
+      await close()
+    })
+  }
+
+  it('are awaited during a short restart, also by a nested call in a long one', async t => {
+    const { client, state, close, key } = await setUp(t, 3)
+    const restart = ms => {
+      state.fault = () => 'break'
+      return sleep(ms).then(() => { state.fault = () => {} })
+    }
+    client.timeout = 1000
+    const later = sleep(1500).then(() => client.reserve(randomUUID(), { wait: '30s' }))
+    await Promise.all([restart(2500), client.reserve(key, { wait: '30s' }), later])
+
+    await client.once(randomUUID(), async () => {
+      state.fault = () => 'break'
+      await assert.rejects(client.get(key))
+      const error = await client.reserve(randomUUID()).catch(error => error)
+      state.fault = () => {}
+      client.timeout = 30_000
+      assert.match(error.message, /no node processed the call in time/)
+    })
+    await close()
+  })
+})

@@ -1,0 +1,39 @@
+//go:build linux
+
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/onced/onced/lab/nodes"
+)
+
+// TestGatewayInLongOutage kills all nodes behind a standalone gateway.
+func TestGatewayInLongOutage(t *testing.T) {
+	t.Parallel()
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusCreated) }))
+	defer service.Close()
+	c := newCluster(t, 1, nil)
+	c.start()
+	g := c.startGateway(service.URL, nodes.Settings{"match": "POST /charge", "wait": "2s"})
+	keys := 0
+	send := func(status int, limit time.Duration) error {
+		keys++
+		began := time.Now()
+		r := post(g.Gateway, "/charge", fmt.Sprint("key-", keys), "{}")
+		if took := time.Since(began); r.status != status || took > limit {
+			return fmt.Errorf("got %s after %s, want %d within %s", r, took, status, limit)
+		}
+		return nil
+	}
+	eventually(t, func() error { return send(http.StatusCreated, time.Minute) })
+	c.Kill()
+	c.must(send(http.StatusServiceUnavailable, time.Minute))
+	c.must(send(http.StatusServiceUnavailable, 8*time.Second)) // A reserve would keep trying for 12 seconds.
+	c.start()
+	c.must(send(http.StatusCreated, time.Minute))
+}
