@@ -1358,6 +1358,8 @@ class Outage {
   /** @param {import('./binding.cjs').Binding} binding */
   constructor(binding) {
     this.binding = binding
+    /** @type {number[]} */
+    this.indexes = [...binding.names.keys()]
   }
 
   /** @type {(node: NodeOfCall, nodes: NodeOfCall[]) => Promise<boolean>} reports whether a node's no_leader ends a call */
@@ -1388,14 +1390,14 @@ class Outage {
 
   /** @type {(wait: number, timeout: number) => boolean} reports whether a reserve gets only one round of tries */
   hurries(wait, timeout) {
-    if (!this.binding.names.every((_, index) => this.isDown(index)) || isNested()) return false
+    if (!this.indexes.every(index => this.isDown(index)) || isNested()) return false
     const since = Math.max(...this.watchAll().map(watch => watch.began))
     return performance.now() - since > Math.max(wait, timeout - outageSlack)
   }
 
   /** @returns {Watch[]} */
   watchAll() {
-    return this.binding.names.map((_, index) => this.#watch(index))
+    return this.indexes.map(index => this.#watch(index))
   }
 
   /**
@@ -8024,4 +8026,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.6f3b9cddf6c0a371')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.e8f4a23aa1284250')] ??= module.exports

@@ -46,6 +46,8 @@ class Outage {
   /** @param {import('./binding.cjs').Binding} binding */
   constructor(binding) {
     this.binding = binding
+    /** @type {number[]} */
+    this.indexes = [...binding.names.keys()]
   }
 
   /** @type {(node: NodeOfCall, nodes: NodeOfCall[]) => Promise<boolean>} reports whether a node's no_leader ends a call */
@@ -76,14 +78,14 @@ class Outage {
 
   /** @type {(wait: number, timeout: number) => boolean} reports whether a reserve gets only one round of tries */
   hurries(wait, timeout) {
-    if (!this.binding.names.every((_, index) => this.isDown(index)) || isNested()) return false
+    if (!this.indexes.every(index => this.isDown(index)) || isNested()) return false
     const since = Math.max(...this.watchAll().map(watch => watch.began))
     return performance.now() - since > Math.max(wait, timeout - outageSlack)
   }
 
   /** @returns {Watch[]} */
   watchAll() {
-    return this.binding.names.map((_, index) => this.#watch(index))
+    return this.indexes.map(index => this.#watch(index))
   }
 
   /**
