@@ -1332,7 +1332,9 @@ async function noteError(call, owner) {
 /** @typedef {{ began: number, neededAt: number, known?: Promise<void>, isDown?: boolean, isSilent?: boolean }} Watch */
 
 const watchPause = 300
-const watchTime = 3_600_000 // after which a watch ends if nobody has needed it
+// A probe keeps the process alive while it connects. So all repeated probes start together, and leave a gap for an exit.
+const roundTime = probeTimeout + watchPause
+const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
 const outageSlack = 1500
@@ -1431,7 +1433,7 @@ class Outage {
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded
     watch.isSilent = timedOut
-    sleep(watchPause, true).then(() => {
+    sleep(watch.isDown ? roundTime - performance.now() % roundTime : watchPause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
@@ -8026,4 +8028,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.e8f4a23aa1284250')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.4206fda4a38dd9ed')] ??= module.exports

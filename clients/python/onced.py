@@ -5431,7 +5431,7 @@ def _drain_at_exit() -> None:
 
 # These times are in seconds.
 _WATCH_PAUSE = 0.3
-_WATCH_TIME = 3600  # after which a watch ends if nobody has needed it
+_WATCH_TIME = 600  # after which a watch ends if nobody has needed it
 _CHECK_PAUSE = 1  # between the probes for a try that waits
 # The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
 _OUTAGE_SLACK = 1.5
@@ -5460,7 +5460,8 @@ class _NodeWatch(threading.Thread):
             self.is_down = not self.binding.look(self.node, seen) and not seen
             self.is_silent = time.monotonic() - sent > _CHECK_PAUSE
             self.known.set()
-            time.sleep(_WATCH_PAUSE)
+            is_refused = self.is_down and not self.is_silent  # Calls still try such a node, so it needs fewer probes.
+            time.sleep(_CHECK_PAUSE if is_refused else _WATCH_PAUSE)
             if not self.is_down:
                 return
 

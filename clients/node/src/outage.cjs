@@ -20,7 +20,9 @@ const { enclosingCalls } = require('./running.cjs')
 /** @typedef {{ began: number, neededAt: number, known?: Promise<void>, isDown?: boolean, isSilent?: boolean }} Watch */
 
 const watchPause = 300
-const watchTime = 3_600_000 // after which a watch ends if nobody has needed it
+// A probe keeps the process alive while it connects. So all repeated probes start together, and leave a gap for an exit.
+const roundTime = probeTimeout + watchPause
+const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
 const outageSlack = 1500
@@ -119,7 +121,7 @@ class Outage {
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded
     watch.isSilent = timedOut
-    sleep(watchPause, true).then(() => {
+    sleep(watch.isDown ? roundTime - performance.now() % roundTime : watchPause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })

@@ -77,7 +77,9 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
       client.timeout = 2000
       state.fault = () => fault
       const errors = []
-      while (!errors.at(-1)?.refused) errors.push(await client.reserve(key, { wait: '1s' }).catch(error => error))
+      while (!errors.at(-1)?.refused && !t.signal.aborted) {
+        errors.push(await client.reserve(key, { wait: '1s' }).catch(error => error))
+      }
       assert.ok(errors.length > 1)
       assert.match(errors.at(-1).message, /all nodes are down/)
       state.tries = []
@@ -101,7 +103,9 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
     const later = sleep(1500).then(() => client.reserve(randomUUID(), { wait: '30s' }))
     await Promise.all([restart(2500), client.reserve(key, { wait: '30s' }), later])
 
+    client.timeout = 30_000
     await client.once(randomUUID(), async () => {
+      client.timeout = 1000
       state.fault = () => 'break'
       await assert.rejects(client.get(key))
       const error = await client.reserve(randomUUID()).catch(error => error)

@@ -16,7 +16,7 @@ import java.util.concurrent.*;
  * silent ones.
  */
 final class Outage {
-    private static final Duration WATCH_TIME = Duration.ofHours(1); // after which a watch ends if nobody has needed it
+    private static final Duration WATCH_TIME = Duration.ofMinutes(10); // after which an unneeded watch ends
     private static final Duration SILENCE = Duration.ofSeconds(1); // of a probe that has timed out
 
     /** The time at which the first failed probe of each node that is down was sent, in nanoseconds. */
