@@ -42,7 +42,7 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
 
   it('cost a new key one try, whatever its wait', async t => {
     const { client, state, close, key } = await setUp(t, 2)
-    state.fault = index => index === 0 && 'freeze'
+    state.fault = index => index === state.tries[0]?.index && 'freeze'
     const began = performance.now()
     await client.reserve(key, { wait: '60s' })
     assert.ok(performance.now() - began > 4900, 'the try has become shorter')
@@ -55,7 +55,7 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
     const duplicate = client.reserve(key, { wait: '60s' })
     await sleep(6500) // A node that responds to probes keeps it.
     assert.equal(state.tries.length, 2)
-    state.fault = index => index === 0 && 'freeze'
+    state.fault = index => index === state.tries[1].index && 'freeze'
     const direct = new Client({ nodes: [node.url] })
     await direct.complete(key, token, { status: 201, headers: [], body: '' })
     assert.ok((await duplicate).replayed)
