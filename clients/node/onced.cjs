@@ -1127,7 +1127,7 @@ class Binding {
     const probes = new AbortController()
     setMaxListeners(1000, probes.signal) // Each probe adds one.
     const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
-    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
+    this.#survey = detached(() => this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
       probes.abort()
       this.#survey = undefined
     })
@@ -1435,7 +1435,7 @@ class Outage {
     const now = performance.now()
     const watch = this.#watches[index] ??= { began: now, neededAt: now }
     watch.neededAt = now
-    watch.known ??= this.#probe(index, watch)
+    watch.known ??= detached(() => this.#probe(index, watch))
     return watch
   }
 
@@ -4496,7 +4496,12 @@ class Client {
     message => this.log.warn(message),
   )
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
-  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
+  // A connection outlasts the request that has opened it.
+  #agents = [http, https].map(({ Agent }) => {
+    const agent = new Agent({ keepAlive: true, timeout: 60_000 })
+    const connect = agent.createConnection.bind(agent)
+    return Object.assign(agent, { createConnection: (...args) => detached(() => connect(...args)) })
+  })
 
   constructor(options) {
     const { nodes, token, clusterId, log, timeout, onUnknown } = readOptions(options, clientOptions)
@@ -4742,7 +4747,7 @@ class Client {
         this.#batches.inFlight--
       }
       if (result.status < 500) this.#outage.responded(node.index)
-      if (result.role === 'follower' && !background) this.#findLeader(node.index)
+      if (result.role === 'follower' && !background) detached(() => this.#findLeader(node.index))
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       if (withholdsWait && isBusy(result.status, result.json)) {
         mayWithholdWait = false
@@ -8038,4 +8043,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.459348a02c50fd67')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.b7617b6ffc341a15')] ??= module.exports

@@ -87,8 +87,7 @@ import weakref
 import zlib
 from collections.abc import (AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Hashable,
                              Iterable, Iterator, Mapping, Sequence, Sized)
-from concurrent.futures import (Future, ThreadPoolExecutor, TimeoutError as FutureTimeoutError, as_completed, wait as
-                                wait_for_all)
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed, wait as wait_for_all
 from dataclasses import asdict, dataclass, replace
 from datetime import date, datetime, time as time_of_day, timedelta
 from decimal import Decimal
@@ -1847,10 +1846,9 @@ class _Binding:
 
         if not running:
             _in_background(run, daemon=True)
-        try:
-            return result.result(max(deadline - time.monotonic(), 0))
-        except FutureTimeoutError:
-            return None if self.cluster else "no node has named its cluster in time"
+        if _await_future(result, max(deadline - time.monotonic(), 0)):
+            return result.result()
+        return None if self.cluster else "no node has named its cluster in time"
 
     def verify(self, node: _Node, named: str, timeout: float) -> None:
         """Raises an error if a node belongs to another cluster and would not refuse a call."""
@@ -4634,7 +4632,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
 
     def result(self) -> Any:
         """Waits for the end of the attempt. Returns or raises what its caller gets."""
-        self.over.result()
+        _await_future(self.over, None)
         if self.error is not None:
             raise self.error
         return self.value
@@ -5753,6 +5751,9 @@ class _NodeWatch(threading.Thread):
             self.known.set()
 
     def run(self) -> None:
+        _run_in_thread(self.probe)
+
+    def probe(self) -> None:
         while self.binding.client() and time.monotonic() < self.needed_at + _WATCH_TIME:
             seen: list[Any] = []
             sent = time.monotonic()
@@ -5836,7 +5837,7 @@ def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int],
     others = [node for index, node in enumerate(nodes) if index not in refusals]
     _watch_nodes(binding, others)
     for node in others:
-        node.watch.known.wait(deadline - time.monotonic())
+        _await_green(node.watch.known.wait, deadline - time.monotonic())
     return all(map(_is_down, others))
 
 

@@ -6,6 +6,7 @@
 'use strict'
 
 const { setMaxListeners } = require('node:events')
+const { detached } = require('./detached.cjs')
 const { sleep, tryTimeout } = require('./limits.cjs')
 
 const unknownCluster = 'unknown' // Every node that reads the header refuses this name.
@@ -158,7 +159,7 @@ class Binding {
     const probes = new AbortController()
     setMaxListeners(1000, probes.signal) // Each probe adds one.
     const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
-    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
+    this.#survey = detached(() => this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
       probes.abort()
       this.#survey = undefined
     })

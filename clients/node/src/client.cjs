@@ -9,6 +9,7 @@ const { accountOf, apiFields, checkKey, completion, errorOf, parseObject, tenant
 const { pollersOf } = require('./background.cjs')
 const { Batches, minBatchedTimeout, readShare } = require('./batches.cjs')
 const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
+const { detached } = require('./detached.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
 const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./limits.cjs')
@@ -43,7 +44,12 @@ class Client {
     message => this.log.warn(message),
   )
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
-  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
+  // A connection outlasts the request that has opened it.
+  #agents = [http, https].map(({ Agent }) => {
+    const agent = new Agent({ keepAlive: true, timeout: 60_000 })
+    const connect = agent.createConnection.bind(agent)
+    return Object.assign(agent, { createConnection: (...args) => detached(() => connect(...args)) })
+  })
 
   constructor(options) {
     const { nodes, token, clusterId, log, timeout, onUnknown } = readOptions(options, clientOptions)
@@ -289,7 +295,7 @@ class Client {
         this.#batches.inFlight--
       }
       if (result.status < 500) this.#outage.responded(node.index)
-      if (result.role === 'follower' && !background) this.#findLeader(node.index)
+      if (result.role === 'follower' && !background) detached(() => this.#findLeader(node.index))
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       if (withholdsWait && isBusy(result.status, result.json)) {
         mayWithholdWait = false

@@ -11,6 +11,7 @@
 'use strict'
 
 const { probeTimeout, samples } = require('./binding.cjs')
+const { detached } = require('./detached.cjs')
 const { OncedError } = require('./errors.cjs')
 const { sleep } = require('./limits.cjs')
 const { frames } = require('./nesting.cjs')
@@ -110,7 +111,7 @@ class Outage {
     const now = performance.now()
     const watch = this.#watches[index] ??= { began: now, neededAt: now }
     watch.neededAt = now
-    watch.known ??= this.#probe(index, watch)
+    watch.known ??= detached(() => this.#probe(index, watch))
     return watch
   }
 

@@ -5,6 +5,7 @@ const assert = require('node:assert/strict')
 const { AsyncLocalStorage } = require('node:async_hooks')
 const { randomUUID } = require('node:crypto')
 const http = require('node:http')
+const net = require('node:net')
 const { after, before, describe, it } = require('node:test')
 const { loadCopy } = require('./copy.cjs')
 const { deferred, listen, send, startNode } = require('./helper.cjs')
@@ -49,6 +50,17 @@ describe('work that a request starts', { timeout: 60_000 }, () => {
     context.then(value => { found = value })
     while (!found) assert.deepEqual(await Promise.all([pay(), pay(), pay()]), ['request', 'request', 'request'])
     assert.equal(found, 'none')
+  })
+
+  it('opens connections and looks for the cluster in no context', async t => {
+    const [client, probe, contexts] = [newClient(t), contextOf(t, '/readyz'), new Set()]
+    const { connect } = net.Socket.prototype
+    t.mock.method(net.Socket.prototype, 'connect', function (...args) {
+      contexts.add(trace.getStore())
+      return connect.apply(this, args)
+    })
+    await inRequest(() => client.once(randomUUID(), () => 'paid'))
+    assert.deepEqual([await probe, [...contexts]], ['none', [undefined]])
   })
 
   for (const kind of ['lookup', 'operation']) {

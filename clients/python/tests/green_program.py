@@ -65,6 +65,19 @@ class Greenlets(unittest.TestCase):
         self.assertTrue(client.reserve(FIRST_KEY, wait=20)["replayed"])
         join(other)
 
+    def test_choice_of_the_cluster(self):
+        """The survey runs in another thread, and here needs a greenlet of the first."""
+        fresh, events, probe = onced.Client(), [], onced._Binding.probe
+
+        def delayed(*arguments):
+            events.append("asked")
+            until(lambda: "ran" in events)
+            return probe(*arguments)
+
+        green.spawn(lambda: until(lambda: events) or events.append("ran"))
+        with mock.patch.object(onced._Binding, "probe", delayed):
+            self.assertFalse(fresh.reserve(new_key(), timeout=20)["replayed"])
+
     def test_concurrent_calls(self):
         runs = []
 

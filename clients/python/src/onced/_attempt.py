@@ -22,6 +22,7 @@ from ._background import _awaited, _in_background
 from ._declines import _MARK, _declines, _mark_if_declined
 from ._errors import OncedError
 from ._forks import _freed_in_children
+from ._greenlets import _await_future
 from ._hooks import _current
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
 from ._nesting import _is_nested
@@ -165,7 +166,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
 
     def result(self) -> Any:
         """Waits for the end of the attempt. Returns or raises what its caller gets."""
-        self.over.result()
+        _await_future(self.over, None)
         if self.error is not None:
             raise self.error
         return self.value

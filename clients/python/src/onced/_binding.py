@@ -15,11 +15,11 @@ import time
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, as_completed
-from concurrent.futures import TimeoutError as FutureTimeoutError
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._background import _in_background, _shared
 from ._errors import OncedError
+from ._greenlets import _await_future
 from ._transport import _Node, _json_object
 
 if TYPE_CHECKING:
@@ -121,10 +121,9 @@ class _Binding:
 
         if not running:
             _in_background(run, daemon=True)
-        try:
-            return result.result(max(deadline - time.monotonic(), 0))
-        except FutureTimeoutError:
-            return None if self.cluster else "no node has named its cluster in time"
+        if _await_future(result, max(deadline - time.monotonic(), 0)):
+            return result.result()
+        return None if self.cluster else "no node has named its cluster in time"
 
     def verify(self, node: _Node, named: str, timeout: float) -> None:
         """Raises an error if a node belongs to another cluster and would not refuse a call."""

@@ -19,6 +19,8 @@ from typing import Any
 
 from ._binding import _PROBE_TIMEOUT, _SAMPLES, _Binding
 from ._errors import OncedError
+from ._greenlets import _await_green
+from ._hosts import _run_in_thread
 from ._nesting import _is_nested
 from ._transport import _Node
 
@@ -47,6 +49,9 @@ class _NodeWatch(threading.Thread):
             self.known.set()
 
     def run(self) -> None:
+        _run_in_thread(self.probe)
+
+    def probe(self) -> None:
         while self.binding.client() and time.monotonic() < self.needed_at + _WATCH_TIME:
             seen: list[Any] = []
             sent = time.monotonic()
@@ -130,7 +135,7 @@ def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int],
     others = [node for index, node in enumerate(nodes) if index not in refusals]
     _watch_nodes(binding, others)
     for node in others:
-        node.watch.known.wait(deadline - time.monotonic())
+        _await_green(node.watch.known.wait, deadline - time.monotonic())
     return all(map(_is_down, others))
 
 
