@@ -21,7 +21,7 @@ readonly exhaustive='^(TestChanged(Byte|Vote)IsRefused|TestInterrupted(Migration
 readonly planted_bugs='^(TestBugs|TestSearchFindsBugs)$'
 
 # These tests of the suites of processes do not fit into CI, because they run under load or compile an earlier release.
-readonly slow='^(TestCheckout|TestOrders|TestRotationUnderLoad|TestBesideRelease|Test(Labels|Mistake)WithEarlierRelease)$'
+readonly slow='^(TestCheckout|TestOrders|TestRecipesWithFrozenNode|TestRotationUnderLoad|TestBesideRelease|Test(Labels|Mistake)WithEarlierRelease)$'
 
 # summarize_counts shows what a test has logged after the word "counted".
 summarize_counts() { sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"; }
