@@ -246,6 +246,9 @@ func (o *opened) repeat(e exchange) {
 	case e.Request.To == toAPI && e.Response.code() == "":
 		var result, old any
 		must(o.T, json.Unmarshal(e.Response.Body, &old))
+		if fields, isObject := old.(object); isObject && o.imported {
+			delete(fields, "owner")
+		}
 		ok = got.Status == e.Response.Status && json.Unmarshal(got.Body, &result) == nil && contains(result, old)
 	case o.release == first && e.Request.Method == "GET" && e.Response.Status == 202: // It showed clients the token.
 		ok = got.Status == 202 && strings.Contains(string(got.Body), `"state":"in_progress"`)

@@ -100,6 +100,10 @@ func payments(r release) []payment {
 	if r.since(level11) {
 		all = append(all, keylessPayments()...)
 	}
+	if r.since(level12) { // Go knows this emoji only since version 1.27, which must not change the tenant.
+		login := "Authorization: Bearer " + signed("\"sub\":\"ann\U0001fae9\"")
+		all = append(all, pay("jwt-recent-emoji", charge("jwt").with(login)))
+	}
 	return append(all, laterPayments()...)
 }
 

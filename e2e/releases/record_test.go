@@ -92,6 +92,11 @@ func record(t *testing.T, r release, p programs, dir string) {
 	if r.since(level10) {
 		rec.useOperations()
 	}
+	if r.since(level12) {
+		rec.respondLate()
+		rec.replaceToken()
+		rec.startGap()
+	}
 	if r.since(level8) {
 		rec.useFeatures()
 	}

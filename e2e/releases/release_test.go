@@ -21,7 +21,7 @@ import (
 type release string
 
 // released lists all releases, oldest first. Each one has a recording in testdata.
-var released = []release{first, "fafb2f4", level8, level10, level11}
+var released = []release{first, "fafb2f4", level8, level10, level11, level12}
 
 // first is the release whose data directories need onced migrate. It has no Redis port, decisions, import, or export.
 const first release = "1021528"
@@ -34,6 +34,9 @@ const level10 release = "bdcaf73"
 
 // level11 is the first release that passes operations on, takes a step's result from an operator, and has payments without keys.
 const level11 release = "5ac0696"
+
+// level12 is the first release with gaps that an operator starts, default tenants in the cluster, and late responses.
+const level12 release = "8378099"
 
 // since reports whether the release is the other one, or a later one.
 func (r release) since(other release) bool {

@@ -30,6 +30,8 @@ type service struct {
 	charges atomic.Int64
 	// recovered makes the service ignore X-Then, and find the operations that are looked up.
 	recovered atomic.Bool
+	// timedOut is closed to let the service send its late responses.
+	timedOut chan struct{}
 
 	mu    sync.Mutex
 	steps []string // ACCOUNT/ORDER/NAME for each run of a step of the named operation; they are not among the charges
@@ -39,10 +41,10 @@ type service struct {
 const lookedUp = `{"charge":"found"}`
 
 // foundKeys are the keys that a lookup finds. An earlier process can have charged for them.
-var foundKeys = []string{"found", "lookup-reported", "lookup-lapsed", "lookup-brotli", "hidden"}
+var foundKeys = []string{"found", "lookup-reported", "lookup-lapsed", "lookup-brotli", "hidden", "bypassed"}
 
 func newService(t *testing.T) *service {
-	s := &service{}
+	s := &service{timedOut: make(chan struct{})}
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	s.addr = server.Listener.Addr().String()
@@ -88,6 +90,11 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		switch step {
 		case "hang":
 			<-r.Context().Done()
+		case "late":
+			select {
+			case <-s.timedOut:
+			case <-r.Context().Done():
+			}
 		case "binary":
 			body = "\x00\xff\xfe" + charge
 			h.Set("Content-Type", "application/octet-stream")

@@ -135,9 +135,9 @@ func TestRecord(t *testing.T) {
 func TestLossIsNamed(t *testing.T) {
 	releases := readReleases(t, "testdata")
 	for part := range parts {
-		items := releases["5ac0696"][part]
+		items := releases["8378099"][part]
 		if len(items) == 0 {
-			t.Fatalf("5ac0696 has no list of %s", part)
+			t.Fatalf("8378099 has no list of %s", part)
 		}
 		one := map[string]release{"v1": {part: items}}
 		if got := losses(one, part, append([]string{"an addition"}, items...)); got != nil {

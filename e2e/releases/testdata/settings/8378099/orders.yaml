@@ -1,0 +1,2 @@
+    - {match: POST /bypassed, lookup: "GET /lookup?key={key}", lookup_by_account: true}
+    - {match: POST /late, timeout: 1s, lookup_after: 1h, breaker: false}
