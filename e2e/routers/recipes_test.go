@@ -2,6 +2,7 @@ package routers
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"strings"
@@ -10,23 +11,40 @@ import (
 	"github.com/go-chi/chi/v5"
 	"github.com/gofiber/fiber/v3"
 	"github.com/gofiber/fiber/v3/middleware/adaptor"
+
+	"github.com/onced/onced/client"
 )
 
 func routerRecipe(protect middleware, router http.Handler) http.Handler {
 	var server http.Server
-	server.Handler = protect(router)
+	mux := http.NewServeMux()
+	mux.Handle("/", protect(router))
+	mux.Handle("POST /login", router)
+	server.Handler = mux
 	return server.Handler
 }
 
 func fiberRecipe(protect middleware, app *fiber.App) http.Handler {
-	var server http.Server
-	server.Handler = protect(adaptor.FiberApp(app))
-	return server.Handler
+	router := adaptor.FiberApp(app)
+	return routerRecipe(protect, router)
 }
 
 func chiRecipe(protect middleware, router chi.Router, charge http.HandlerFunc) http.Handler {
 	router.With(protect).Post("/charge", charge)
 	return router
+}
+
+func TestRecipeExemptsOnlyTheLogin(t *testing.T) {
+	app := fiber.New()
+	app.Post("/*", func(c fiber.Ctx) error { return c.SendStatus(http.StatusCreated) })
+	service := fiberRecipe(newShop(t, "", client.Options{}).protect, app)
+	for path, want := range map[string]int{"/login": 201, "/charge": 401, "/Charge/": 401} {
+		w := httptest.NewRecorder()
+		service.ServeHTTP(w, httptest.NewRequest(http.MethodPost, path, nil))
+		if w.Code != want {
+			t.Errorf("%s without an account got %d, want %d", path, w.Code, want)
+		}
+	}
 }
 
 // TestManualHasRecipes verifies that the manual shows the code that the other tests run.
