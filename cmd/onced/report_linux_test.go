@@ -133,6 +133,7 @@ func TestReportWithoutEvidence(t *testing.T) {
 		hasCommand  bool
 	}{
 		{" --older-than 1ms --force", `line 3 matches no key: Charge="ch_2" Reference=""`, false},
+		{" --unmatched=9 --older-than 1h --dry-run", "skipped 2 keys younger than --older-than", false},
 		{" --unmatched=1 --older-than 1ms --dry-run", "1  successful keys have no row", false},
 		{" --unmatched=1 --older-than 1ms --force", "1 settled", true},
 		{" --unmatched=1", "1  keys stay unknown, because they have no time limit", false},

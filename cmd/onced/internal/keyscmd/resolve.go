@@ -281,10 +281,18 @@ func (c *keysResolve) leaveOutRunning(a *cli.App, records []onced.Record) []once
 // find returns the selected records.
 func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (found []onced.Record, err error) {
 	now := time.Now()
+	young := 0
+	defer func() {
+		if young > 0 {
+			fmt.Fprintf(a.Stderr, "skipped %s younger than --older-than; repeat the command later\n", english.Plural(young, "key", ""))
+		}
+	}()
 	add := func(page onced.ListResult) {
 		for _, r := range page.Records {
 			if c.selects(r, now) {
 				found = append(found, r)
+			} else if c.selects(r, r.UnknownSince().Add(c.OlderThan).Time()) {
+				young++
 			}
 		}
 	}
