@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -25,8 +24,7 @@ var errNotWanted = onced.Problemf(onced.CodeUnavailable, "the client has left or
 func (o *operation) passBreaker(left time.Duration) error {
 	route := o.policy.Match
 	if o.policy.HasBreaker {
-		target := fmt.Sprintf("%s%.200s/%.100s", o.req.Method, o.req.URL.Path, o.req.URL.RawQuery)
-		o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout)
+		o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, breaker.TargetOf(o.req, o.body), o.policy.Timeout, o.policy.Wait)
 	}
 	cause := o.circuit.Stopped()
 	if cause == "" {

@@ -17,7 +17,8 @@ var plainRoute = Route{Match: "POST /orders/{order}/pay"}
 // failTen sends ten requests of different accounts for different orders.
 func (s *till) failTen(status string) {
 	for i := range 10 {
-		s.post(fmt.Sprint("/orders/f", i, "/pay"), fmt.Sprint("f", i), "Status", status, "Charges", "no", "X-Account", fmt.Sprint("a", i))
+		s.post(fmt.Sprint("/orders/f", i, "/pay"), fmt.Sprint("f", i), "Status", status, "Charges", "no", "X-Account", fmt.Sprint("a", i),
+			"Body", strings.Repeat("x", i+1))
 	}
 }
 

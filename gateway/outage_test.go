@@ -231,6 +231,24 @@ func TestOverloadedService(t *testing.T) {
 	}
 }
 
+// TestOverloadAfterAStall verifies that a silence, which makes a queue look like slow work, does not start all delayed requests.
+func TestOverloadAfterAStall(t *testing.T) {
+	o := overload(15)
+	o.wait, o.lookup = "30s", true
+	serve := o.serve
+	o.serve = func(at time.Duration, account string, r *rand.Rand) (time.Duration, int) {
+		stall := time.Duration(0)
+		if at > 2*time.Second {
+			stall = max(11*time.Second-at, 0)
+		}
+		takes, status := serve(at+stall, account, r)
+		return stall + takes, status
+	}
+	if d := o.run(t); d.unknown*100 >= d.succeeded {
+		t.Error("want under 1 percent unknown")
+	}
+}
+
 // TestSlowerService verifies that refusals end with the first slow response. Until then, the service could also be hanging.
 func TestSlowerService(t *testing.T) {
 	const slow = 20 * time.Second

@@ -39,6 +39,7 @@ type traffic struct {
 
 // call is a request, and what the service does with it.
 type call struct {
+	body          string
 	account, path string // by default, one of 100 accounts pays an order
 	takes         time.Duration
 	status        int // 0 means 201
@@ -98,7 +99,7 @@ func (s *traffic) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// send makes a call with a new key. # in its path becomes that key.
+// send makes a call with a new key. # in its path or body becomes that key.
 func (s *traffic) send(c call) {
 	s.mu.Lock()
 	s.keys++
@@ -107,7 +108,8 @@ func (s *traffic) send(c call) {
 	s.mu.Unlock()
 	status := cmp.Or(c.status, http.StatusCreated)
 	w := httptest.NewRecorder()
-	r := httptest.NewRequest(http.MethodPost, strings.ReplaceAll(cmp.Or(c.path, "/orders/#/pay"), "#", key), nil)
+	r := httptest.NewRequest(http.MethodPost, strings.ReplaceAll(cmp.Or(c.path, "/orders/#/pay"), "#", key),
+		strings.NewReader(strings.ReplaceAll(c.body, "#", key)))
 	r.Header = http.Header{
 		"X-Account": {account}, onced.KeyHeader: {key}, "Status": {strconv.Itoa(status)}, "Takes": {cmp.Or(c.takes, 20*time.Millisecond).String()},
 	}
@@ -240,6 +242,7 @@ func TestOrdinaryTraffic(t *testing.T) {
 		{"a provider that almost times out after 10 seconds", Route{}, slowProvider(10, 10*second, 28*second, 0), false},
 		{"a provider that slows down in a minute", Route{}, slowProvider(10, time.Minute, 25*second, 0), true},
 		{"a provider that almost times out after a minute", Route{}, slowProvider(3, time.Minute, 28*second, 0), true},
+		{"a slow provider with a long timeout", long, slowProvider(2, 30*second, time.Minute, 0), false},
 		{"an erratic provider", Route{}, slowProvider(30, 20*second, 28*second, 0.5), false},
 
 		{"an import with 12 bad rows", Route{}, importRows(1, 12), true},
@@ -263,6 +266,9 @@ func TestOrdinaryTraffic(t *testing.T) {
 			s.stream(600, 100*ms, same(call{account: "job", path: "/exports/#", status: 500}))
 			brokenEndpoint(10, report, call{account: "job", takes: 2 * second})(s)
 		}, false},
+		{"a broken operation of GraphQL", Route{}, brokenEndpoint(10,
+			call{account: "job", path: "/graphql", body: `{"operationName":"Render","variables":{"id":#}}`},
+			call{account: "job", path: "/graphql", body: `{"operationName":"Pay","variables":{"id":#}}`}), true},
 		{"a hanging endpoint", Route{}, brokenEndpoint(5, call{path: "/reports", takes: time.Hour}, call{}), true},
 		{"a failing account", Route{}, brokenEndpoint(20, call{account: "job"}, call{}), false},
 	} {

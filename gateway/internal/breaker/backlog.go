@@ -31,24 +31,38 @@ type pace struct {
 	quickAt  time.Time
 	// excess is by how much the work itself is too slow to be quick. A queue of quick work delivers one response after the
 	// other, so only a response after a silence shows that.
-	excess time.Duration
+	excess    time.Duration
+	stalledAt time.Time // when a silence ended that can have been a stall
+	// queuedAt is when an attempt last took longer than the work itself explains.
+	queuedAt   time.Time
+	timedOutAt time.Time
 }
 
 // note counts an attempt for which the service has worked. That includes a slow 4xx, such as a declined card.
 func (p *pace) note(a *Attempt, result Result) {
+	b := a.b
 	took := time.Since(a.startedAt)
-	quickTime := a.b.quickTime()
-	isSlow := took > quickTime
+	isSlow := took > b.quickTime()
+	if took >= b.timeout {
+		p.timedOutAt = time.Now()
+		p.noteQueue()
+	}
 	if result == Failed || (result == Neutral && !isSlow) {
 		return
 	}
 	p.quickRow++
-	switch {
-	case isSlow:
+	if isSlow {
 		p.quickRow = 0
-		if a.b.isSilent() {
-			p.excess = took - quickTime
+	}
+	switch {
+	case isSlow && b.isSilent() && !b.isRecent(p.timedOutAt): // Timeouts explain a silence too.
+		p.excess = took - b.quickTime()
+		if !b.isRecent(p.queuedAt) { // Otherwise, a round has caused the silence.
+			p.stalledAt = time.Now()
 		}
+		p.queuedAt = time.Time{}
+	case took > b.workTime():
+		p.noteQueue()
 	case p.quickRow >= quickRow:
 		p.quickAt = time.Now()
 		p.excess = 0
@@ -62,23 +76,43 @@ func (p *pace) note(a *Attempt, result Result) {
 	}
 }
 
+func (p *pace) noteQueue() {
+	p.queuedAt = time.Now()
+	p.excess = 0
+}
+
 // finishedIn returns how many attempts the service has finished in the last period.
 func (p *pace) finishedIn(period time.Duration) int {
 	earlier, _ := slices.BinarySearchFunc(p.finished, time.Now().Add(-period), time.Time.Compare)
 	return len(p.finished) - earlier
 }
 
-func (b *Breaker) isSilent() bool { return time.Since(b.pace.heardAt) > b.quickTime() }
+// isSilent reports whether the service has not responded for almost a round.
+func (b *Breaker) isSilent() bool { return time.Since(b.pace.heardAt) > b.roundTime()*3/4 }
+
+func (b *Breaker) isRecent(t time.Time) bool { return time.Since(t) < b.timeout }
+
+// workTime returns how long an attempt takes at most unless it waits in a queue.
+func (b *Breaker) workTime() time.Duration { return min(b.timeout, b.quickTime()+b.pace.excess*3/2) }
+
+// isInDoubt reports whether a stall may just have ended. The next responses show whether a queue is growing.
+func (b *Breaker) isInDoubt() bool {
+	return b.pace.excess > 0 && time.Since(b.pace.stalledAt) < b.roundTime()/2
+}
 
 // patience returns the age at which a running attempt is overdue.
 func (b *Breaker) patience() time.Duration {
 	if time.Since(b.pace.quickAt) >= quickFor { // On a slow route, a burst looks like a queue.
 		return b.timeout
 	}
-	patience := min(b.timeout, b.quickTime()+b.pace.excess*3/2)
-	if b.isSilent() {
+	patience := b.workTime()
+	hasQueue := b.isRecent(b.pace.queuedAt) || b.isInDoubt()
+	if hasQueue && len(b.queue.waiters) > 0 { // Otherwise, all waiters would start whenever the oldest attempts are young.
+		return 0
+	}
+	if b.isSilent() && b.wait > 0 {
 		// A silent service hangs, or works on a slow batch. A delayed request must be able to wait until that shows.
-		return max(patience, b.timeout-usualWait)
+		return max(patience, b.timeout-max(b.wait, usualWait))
 	}
 	return patience
 }

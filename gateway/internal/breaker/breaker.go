@@ -39,6 +39,7 @@ const (
 type Breaker struct {
 	mu      sync.Mutex
 	timeout time.Duration // of the route
+	wait    time.Duration // likewise
 	arrived int           // the number of attempts
 	started uint64        // the number of those that have started
 	open    []*Attempt    // that run or have failed, and started after all that have succeeded; oldest first
@@ -52,7 +53,7 @@ type Breaker struct {
 type Attempt struct {
 	b       *Breaker
 	account string
-	target  endpoint
+	target  Target
 	arrival int // in the order of the arrivals
 
 	// The mutex of b protects the other fields.
@@ -62,14 +63,14 @@ type Attempt struct {
 	ended     bool
 }
 
-// Attempt returns an attempt that has not started. target is the request's method, path, and query, separated by slashes.
-// timeout is that of the route. The caller must call End.
-func (b *Breaker) Attempt(account, target string, timeout time.Duration) *Attempt {
+// Attempt returns an attempt that has not started. timeout and wait are those of the route. The caller must call End.
+func (b *Breaker) Attempt(account string, target Target, timeout, wait time.Duration) *Attempt {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.timeout = timeout
+	b.wait = wait
 	b.arrived++
-	return &Attempt{b: b, account: account, target: endpointOf(target), arrival: b.arrived}
+	return &Attempt{b: b, account: account, target: target, arrival: b.arrived}
 }
 
 // Stopped returns why a new key should not start at once, or "".
@@ -133,7 +134,7 @@ func (a *Attempt) End(result Result) {
 		b.trialsOf(a.account).undo(a)
 	}
 	b.pace.note(a, result)
-	if result == Failed && b.stops.covers(a.account, a.target) {
+	if result == Failed && b.stops.explains(a) {
 		b.stops[a.account].extend(a)
 		result = Neutral // It says nothing about other accounts.
 	}

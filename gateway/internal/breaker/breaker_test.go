@@ -26,7 +26,7 @@ func play(b *Breaker, script string) (stopped string) {
 			running = running[1:]
 			continue
 		}
-		a := b.Attempt(word[:1], cmp.Or(word[2:], "pay"), 40*time.Second)
+		a := b.Attempt(word[:1], parseTarget(cmp.Or(word[2:], "pay")), 40*time.Second, 0)
 		a.Start()
 		if word[1] == '~' {
 			running = append(running, a)
@@ -35,7 +35,7 @@ func play(b *Breaker, script string) (stopped string) {
 		}
 	}
 	for _, account := range []string{"a", "b", "c", "z"} {
-		if b.Attempt(account, "pay", 40*time.Second).Stopped() != "" {
+		if b.Attempt(account, parseTarget("pay"), 40*time.Second, 0).Stopped() != "" {
 			stopped += account
 		}
 	}
@@ -72,6 +72,10 @@ func TestWhoIsStopped(t *testing.T) {
 		{"another endpoint of one account", times(10, "a-refund"), ""},
 		{"and then its own", times(10, "a-refund") + times(10, "a-") + times(20, "a-refund"), "a"},
 		{"one error beside a broken endpoint", times(4, "a-refund b-refund c-refund") + "z+ z-", ""},
+		{"two other endpoints", times(5, "a-refund a-orders/7/cancel"), ""},
+		{"many other endpoints", times(3, "a-refund a-cancel a-ship a-invite"), "a"},
+		{"one error after a stop", times(10, "a-refund") + "a-", "a"},
+		{"but not after a success", times(10, "a-refund") + "a+ a-", ""},
 		{"the success of another endpoint", times(10, "a-") + "a+refund", "a"},
 
 		{"a backlog", quick + thirty + "10s", "abcz"},
@@ -101,7 +105,7 @@ func TestWhoIsStopped(t *testing.T) {
 func try(b *Breaker, account string) *Attempt {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	a := b.Attempt(account, "pay", time.Minute)
+	a := b.Attempt(account, parseTarget("pay"), time.Minute, 0)
 	if !a.Await(ctx, func() bool { return true }) {
 		return nil
 	}
@@ -120,7 +124,7 @@ func TestTrialsBeginAtOnceAndBecomeRarer(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		if got := fmt.Sprint(trials); got != "[0 3 10 31 94 175 256]" {
+		if got := fmt.Sprint(trials); got != "[0 5 26 117 208 299]" {
 			t.Errorf("the trials are at %s tenths of a second", got)
 		}
 	})
@@ -131,7 +135,7 @@ func TestAFailingAccountCannotTakeAllTrials(t *testing.T) {
 		var b Breaker
 		play(&b, times(3, "a- b- c-")+"a- 1m")
 		try(&b, "a").End(Failed)
-		time.Sleep(7 * time.Second)
+		time.Sleep(8 * time.Second)
 		if try(&b, "a") != nil || try(&b, "b") != nil || try(&b, "z") == nil {
 			t.Error("the trial did not go to the account without failures")
 		}

@@ -16,7 +16,7 @@ const (
 type queue struct {
 	waiters   []*waiter // oldest first
 	isTicking bool
-	tickedAt  time.Time
+	stoppedAt time.Time // when a waiter was last stopped, and did not just lack a slot
 	nextRound time.Time // before which a service with a backlog gets none of them
 }
 
@@ -39,7 +39,7 @@ func (q *queue) roomFor(late backlog) int {
 	return late.room
 }
 
-// HasDelayed reports whether attempts were delayed within the last timeout. They start close together, and can fill a route that
+// HasDelayed reports whether attempts were delayed recently. They start close together, and can fill a route that
 // would otherwise have had room.
 func (a *Attempt) HasDelayed() bool {
 	if a == nil {
@@ -47,7 +47,7 @@ func (a *Attempt) HasDelayed() bool {
 	}
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
-	return time.Since(a.b.queue.tickedAt) < a.b.timeout
+	return time.Since(a.b.queue.stoppedAt) < 3*a.b.timeout
 }
 
 // Await delays the attempt until it has started, or ctx has ended, and reports whether it has started. It starts when it is no
@@ -89,18 +89,17 @@ func (b *Breaker) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := &b.queue
-	q.tickedAt = time.Now()
 	q.waiters = slices.DeleteFunc(q.waiters, func(w *waiter) bool { return w.number != 0 || w.enter == nil })
 	q.isTicking = len(q.waiters) > 0
 	if !q.isTicking {
 		return
 	}
+	time.AfterFunc(tick, b.tick)
 	late := b.backlog()
 	isFull := b.admit(q.waiters, late, q.roomFor(late)) <= 0
-	if isFull && late.accounts != nil && q.tickedAt.After(q.nextRound) {
-		q.nextRound = q.tickedAt.Add(b.roundTime())
+	if isFull && late.accounts != nil && time.Now().After(q.nextRound) {
+		q.nextRound = time.Now().Add(b.roundTime())
 	}
-	time.AfterFunc(tick, b.tick)
 }
 
 // admit starts the first few waiters that are not stopped, and the least suspect of those for which a trial is due. It returns
@@ -108,17 +107,24 @@ func (b *Breaker) tick() {
 func (b *Breaker) admit(waiters []*waiter, late backlog, room int) int {
 	var trial *waiter
 	admitted := 0
+	hasStopped := false
 	for _, w := range waiters {
-		switch {
-		case admitted == perTick:
+		if admitted == perTick {
 			return room - admitted
-		case w.cause(late, room-admitted) == "":
+		}
+		if w.cause(late, room-admitted) == "" {
 			if w.begin() {
 				admitted++
 			}
-		case w.mayTry() && (trial == nil || w.alike < trial.alike):
+			continue
+		}
+		hasStopped = true
+		if w.mayTry() && (trial == nil || w.alike < trial.alike) {
 			trial = w
 		}
+	}
+	if hasStopped && b.queue.isTicking {
+		b.queue.stoppedAt = time.Now()
 	}
 	if trial != nil && trial.begin() {
 		b.trialsOf(trial.account).take(trial.Attempt)

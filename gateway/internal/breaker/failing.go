@@ -23,16 +23,18 @@ type stop struct {
 	trials   trials
 	endpoint endpoint   // that all failures share
 	failures []*Attempt // the latest ones
+
+	worksElsewhere bool // the account has had a success that does not end the stop
 }
 
 func newStop(e endpoint) *stop {
-	return &stop{until: time.Now().Add(maxStop), trials: trials{since: time.Now()}, endpoint: slices.Clone(e)}
+	return &stop{until: time.Now().Add(maxStop), trials: trials{since: time.Now()}, endpoint: e}
 }
 
 // extend notes another failure.
 func (s *stop) extend(failure *Attempt) {
 	s.until = time.Now().Add(maxStop)
-	s.endpoint.widen(failure.target)
+	s.endpoint = s.endpoint.with(failure.target)
 	s.failures = latest(append(s.failures, failure))
 }
 
@@ -40,8 +42,15 @@ func (s stops) has(account string) bool {
 	return s[account] != nil && time.Now().Before(s[account].until)
 }
 
-func (s stops) covers(account string, target endpoint) bool {
+func (s stops) covers(account string, target Target) bool {
 	return s.has(account) && s[account].endpoint.contains(target)
+}
+
+// explains reports whether a failure belongs to the stop of its account. Unless the account has had a success since, that includes
+// failures at other endpoints.
+func (s stops) explains(failure *Attempt) bool {
+	account := failure.account
+	return s.has(account) && (!s[account].worksElsewhere || s.covers(account, failure.target))
 }
 
 // endsWith reports whether a success disproves the stop of an account.
@@ -67,6 +76,8 @@ func (s stops) lift(success *Attempt, earlier []*Attempt) {
 	}
 	if s.endsWith(success.account, success) {
 		delete(s, success.account)
+	} else if s.has(success.account) {
+		s[success.account].worksElsewhere = true
 	}
 }
 
@@ -89,7 +100,7 @@ func (b *Breaker) noteFailure(i int) {
 	row := b.open[end-maxFailures : end]
 	for _, account := range affected(row) {
 		if !b.stops.has(account) {
-			b.stops[account] = newStop(row[0].target)
+			b.stops[account] = newStop(endpoint{})
 			*b.trialsOf(account) = b.stops[account].trials
 		}
 		b.stops[account].after = row[0].number

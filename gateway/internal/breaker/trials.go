@@ -2,11 +2,11 @@ package breaker
 
 import "time"
 
-// The pause after a trial is as long as the trouble had lasted, within these limits. A request that is like those that have
+// The pause after a trial is twice as long as the trouble had lasted, within these limits. A request that is like those that have
 // failed waits up to twice as long, so that a broken endpoint or a failing account cannot take all trials.
 const (
-	minPause = 100 * time.Millisecond
-	maxPause = 4 * time.Second
+	minPause = 200 * time.Millisecond
+	maxPause = 4500 * time.Millisecond
 )
 
 // trials spaces out the attempts that start despite a stop, to find out whether the service is back. The first one is due at once.
@@ -26,7 +26,7 @@ func (b *Breaker) trialsOf(account string) *trials {
 
 // isDue reports whether a request with this likeness may be the next trial.
 func (t *trials) isDue(likeness float64) bool {
-	pause := min(max(t.at.Sub(t.since), minPause), maxPause)
+	pause := min(max(t.at.Sub(t.since), minPause/2), maxPause/2) * 2
 	return time.Since(t.at).Seconds() >= pause.Seconds()*(1+likeness)
 }
 
