@@ -52,7 +52,7 @@ func findAdapter(next http.Handler) adapter {
 			return ginAdapter
 		case has("gin.(*Context).Next", ""):
 			return ownGinAdapter
-		case has(".ServeHTTP", ""): // ordinary code of net/http, even if a router is further out
+		case has(".ServeHTTP", ""), has("WrapF", "gin-gonic"): // ordinary code of net/http, even if a router is further out
 			return noAdapter
 		}
 	}

@@ -218,6 +218,9 @@ var transparent = map[string]func(*shop){
 	},
 	"Echo 5 as a function": func(s *shop) { s.serve(s.protect(http.HandlerFunc(newEcho5(s.echo5).ServeHTTP))) },
 	"Gin WrapH":            func(s *shop) { s.serve(newGin(adapter.Wrap(trace), gin.WrapH(s.protected()))) },
+	"Gin WrapF": func(s *shop) {
+		s.serve(newGin(gin.WrapF(func(w http.ResponseWriter, r *http.Request) { s.protected().ServeHTTP(w, r) })))
+	},
 	"gorilla in Gin": func(s *shop) {
 		r := mux.NewRouter()
 		r.Use(s.protect)
