@@ -372,8 +372,8 @@ func TestHAProxyAvoidsGatewayOfOtherCluster(t *testing.T) {
 // documentedBackend returns the backend of the guide, with only what HAProxy needs to run it.
 func documentedBackend(t *testing.T) string {
 	_, text, _ := strings.Cut(recipe(t, "docs/cluster.md"), "```haproxy\n")
-	backend, _, _ := strings.Cut(text, "```")
-	return "defaults\n\tmode http\nfrontend in\n\tbind :8080\n\tdefault_backend gateways\n" + backend
+	config, _, _ := strings.Cut(text, "```")
+	return strings.Replace(config, "backend gateways", "\tmode http\nfrontend in\n\tbind :8080\n\tdefault_backend gateways\nbackend gateways", 1)
 }
 
 // TestHAProxyDefaultsWhileGatewayStops uses the defaults of both HAProxy and onced.
@@ -441,7 +441,8 @@ func TestRecipesDeliverOnce(t *testing.T) {
 				serveAndFail(t, n.Gateway, u)
 				serveAndFail(t, n.API, u)
 			}
-			for i, front := range start(t, s, gateways) {
+			fronts := start(t, s, gateways)
+			for i, front := range fronts {
 				for _, failure := range []string{"disconnect", "unavailable"} {
 					for j := range 3 {
 						if err := chargeOnce(u, front, fmt.Sprintf("/%d/before-%s/%d", i, failure, j)); err != nil {
@@ -454,7 +455,28 @@ func TestRecipesDeliverOnce(t *testing.T) {
 					}
 				}
 			}
+			leave(t, u, fronts[0])
 		})
+	}
+}
+
+// leave verifies that a gateway learns when its client has left, so that it can drop a delayed request.
+func leave(t *testing.T, u *upstream, front string) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+front+"/left", strings.NewReader("{}"))
+	go func() {
+		if response, err := http.DefaultClient.Do(r); err == nil {
+			response.Body.Close()
+		}
+	}()
+	for _, event := range []string{"the request", "the end of its connection"} {
+		select {
+		case <-u.slow:
+			cancel()
+		case <-time.After(20 * time.Second):
+			t.Fatalf("the gateway has not seen %s", event)
+		}
 	}
 }
 
@@ -474,6 +496,10 @@ func serveAndFail(t *testing.T, addr string, u *upstream) {
 			panic(http.ErrAbortHandler)
 		case "unavailable":
 			w.WriteHeader(http.StatusServiceUnavailable)
+		case "left":
+			u.slow <- "arrived"
+			<-r.Context().Done()
+			u.slow <- "left"
 		default:
 			w.WriteHeader(http.StatusCreated)
 		}
