@@ -92,7 +92,7 @@ from dataclasses import asdict, dataclass, replace
 from datetime import date, datetime, time as time_of_day, timedelta
 from decimal import Decimal
 from types import FrameType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, get_args
 from urllib.parse import parse_qsl, quote, unquote, unquote_to_bytes, urlencode, urlsplit
 from uuid import UUID
 
@@ -493,42 +493,51 @@ class _Asked(Exception):
 # would load it, which changes the fingerprint of a request, and fails after the session is closed. So this module reads
 # only __dict__, and calls no method of a model.
 
+_warned: set[object] = set()
 
-class _Lack(NamedTuple):
-    """The fields that are missing in a dump."""
 
-    kind: type
-    names: tuple[str, ...]
-    is_row: bool  # The database has their values. Otherwise, they never had any, as after model_construct.
-
-    def __str__(self) -> str:
-        return f"a {self.kind.__name__} whose fields {list(self.names)} are not loaded"
+def _warn_once(log: logging.Logger, subject: object, message: str) -> None:
+    if subject not in _warned:
+        _warned.add(subject)
+        log.warning("%s", message)
 
 
 def _dump_model(model: Any, method: str, problems: list[Any]) -> Any:
-    """Returns the result of a model's method, and adds a _Lack to problems for each incomplete model in it."""
-    # A computed field can load a row after its other fields were dumped, so they are noted first.
-    parts = [(part, is_custom, _unloaded_fields(part)) for part, is_custom in _dumped_parts(model)]
+    """Returns the result of a model's method, and adds what its rows lack to problems."""
+    parts = _dumped_parts(model) if "sqlalchemy" in sys.modules else []
+    lacks = list(_lacks(parts))
     dump = getattr(model, method)()
-    for part, is_custom, names in parts:
-        row = _row_state(part)
-        # Custom code loads the fields that it reads, and can omit others on purpose. Only an empty row proves a loss.
-        is_still_empty = row and row.expired
-        is_exact = _is_pydantic(type(part)) and not is_custom
-        if names and (is_exact or is_still_empty):
-            problems.append(_Lack(type(part), names, bool(row and row.key)))
+    # A serializer loads the fields that it reads. So does a computed field, but after the others were dumped.
+    if lacks and not any(getattr(kind, "model_computed_fields", None) for _, kind, _ in parts):
+        lacks = _lacks(parts)
+    problems += lacks
     return dump
 
 
-def _unloaded_fields(value: Any) -> tuple[str, ...]:
-    row = _row_state(value)
-    names = _dumped_fields(type(value)) or sorted(row.expired_attributes if row else ())
-    return tuple(name for name in names if name not in _attributes_of(value))
+def _lacks(parts: Any) -> Any:
+    """Yields a description of each row whose dump lacks fields, and whether it is emptied: it had one of them before."""
+    for part, kind, annotation in parts:
+        if row := _attributes_of(part).get("_sa_instance_state"):
+            lost = {field.key for field in row.mapper.column_attrs if _was_unloaded(row, field)}
+            # In a field whose type is a base model, pydantic dumps only the fields of the base.
+            declared = (_dumped_fields(base) for base in kind.__mro__ if _mentions(annotation, base))
+            dumped = next(filter(None, declared), _dumped_fields(kind) or lost)
+            if names := dumped - _attributes_of(part).keys():
+                yield f"a {kind.__name__} whose fields {sorted(names)} are not loaded", bool(names & lost)
 
 
-def _row_state(value: Any) -> Any:
-    """Returns what SQLAlchemy knows about a row, or None for any other value."""
-    return _attributes_of(value).get("_sa_instance_state")
+def _was_unloaded(row: Any, field: Any) -> bool:
+    """Reports whether a row has lost the value of a column. SQLAlchemy also calls some expired that it never had."""
+    column = field.columns[0]
+    # A query for a base class omits the columns of subclasses. The callables are those of defer and load_only.
+    is_deferred = field.deferred or field.parent.inherits or field.key in row.callables
+    is_generated = (getattr(column, "server_default", True)  # An SQL expression has no such attribute.
+                    or column.server_onupdate or column.onupdate or getattr(column.default, "is_clause_element", False))
+    return field.key in row.expired_attributes and (row.expired or not (is_deferred or is_generated))
+
+
+def _mentions(annotation: Any, kind: type) -> bool:
+    return annotation is kind or any(_mentions(inner, kind) for inner in get_args(annotation))
 
 
 def _attributes_of(value: Any) -> Any:
@@ -536,46 +545,28 @@ def _attributes_of(value: Any) -> Any:
     return object.__getattribute__(value, "__dict__") if type(value).__dictoffset__ else {}
 
 
-def _is_pydantic(kind: type) -> bool:
-    return hasattr(kind, "__pydantic_private__")
+@functools.lru_cache
+def _dumped_fields(kind: Any) -> Any:
+    """Returns the annotation of each field that pydantic dumps."""
+    fields = kind.model_fields if hasattr(kind, "__pydantic_private__") else {}
+    return {name: field.annotation for name, field in fields.items() if not field.exclude}
 
 
-def _dumped_fields(kind: Any) -> list[str]:
-    return [name for name, field in kind.model_fields.items() if not field.exclude] if _is_pydantic(kind) else []
-
-
-def _has_custom_dump(kind: Any) -> bool:
-    if not _is_pydantic(kind):
-        return False
-    serializers = kind.__pydantic_decorators__.model_serializers
-    return bool(serializers) or not kind.model_dump.__module__.startswith(("pydantic.", "sqlmodel."))
-
-
-def _dumped_parts(root: Any) -> Iterator[tuple[Any, bool]]:
-    """Yields a value and all values in it, and for each one, whether the application's code decides about its dump."""
-    pending = [(root, False)]
-    seen: dict[int, Any] = {}  # It keeps the values, so that their IDs are not reused.
-    while pending:
-        value, is_custom = pending.pop()
-        if id(value) in seen:
-            continue
-        seen[id(value)] = value
+def _dumped_parts(root: Any) -> Any:
+    """Returns a value and all values in it except strings and numbers, each with its type and the annotation of its field."""
+    pending = [(root, None)]
+    parts = {}
+    for value, annotation in pending:
         kind: Any = type(value)
-        is_custom = is_custom or _has_custom_dump(kind)
-        yield value, is_custom
-        inner: Any = ()
-        if issubclass(kind, (list, tuple, set, frozenset, collections.deque)):
-            inner = value
-        elif issubclass(kind, dict):
-            inner = dict.values(value)
-        elif _is_pydantic(kind):
-            inner = map(_attributes_of(value).get, _dumped_fields(kind))
-            is_custom = is_custom or bool(kind.__pydantic_decorators__.field_serializers)
-        elif hasattr(kind, "__dataclass_fields__"):
-            slots = getattr(kind, "__slots__", ())
-            inner = [getattr(value, name, None) if name in slots else _attributes_of(value).get(name)
-                     for name in kind.__dataclass_fields__]
-        pending += [(part, is_custom) for part in inner]
+        if kind in (str, int, float) or id(value) in parts:
+            continue
+        parts[id(value)] = value, kind, annotation
+        if fields := _dumped_fields(kind):
+            pending += [(_attributes_of(value).get(name), fields[name]) for name in fields]
+        elif issubclass(kind, (list, tuple, set, frozenset, dict, collections.deque)) or hasattr(kind, "__dataclass_fields__"):
+            # Unlike iter and getattr, this runs no code of the value's class.
+            pending += [(part, annotation) for part in gc.get_referents(value)]
+    return parts.values()
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -740,25 +731,26 @@ def _stored_result(stored: dict) -> Any:
     return _restore(json.loads(body.decode()), shape)
 
 
-def _refuse_unloaded(lack: _Lack) -> None:
-    if lack.is_row:
-        raise TypeError(f"{lack} cannot be stored; load them first, for example with session.refresh after a commit")
+def _refuse_emptied(lack: str, is_emptied: bool) -> None:
+    if is_emptied:
+        raise TypeError(f"{lack} cannot be stored; call session.refresh first")
+    _warn_once(logging.getLogger("onced"), lack, f"a result is stored with {lack}")
 
 
-def _to_json(value: Any, on_lack: Callable[[_Lack], None] = _refuse_unloaded) -> tuple[str, Any]:
-    """Returns a value as JSON, and its shape. It calls on_lack for each model in it whose dump lacks fields."""
+def _to_json(value: Any, on_lack: Callable = _refuse_emptied) -> tuple[str, Any]:
+    """Returns a value as JSON, and its shape. It calls on_lack for each row in it whose dump lacks fields."""
     with contextlib.suppress(TypeError):
         return json.dumps(value), None
-    unsupported: list[str | _Lack] = []
+    unsupported: list = []
     plain, shape = _flatten(value, unsupported)
     for part in unsupported:
         if isinstance(part, str):
             raise TypeError(f"{part} cannot be stored as JSON")
-        on_lack(part)
+        on_lack(*part)
     return json.dumps(plain), shape
 
 
-def _flatten(value: Any, unsupported: list[str | _Lack], hashable: bool = False) -> tuple[Any, Any]:
+def _flatten(value: Any, unsupported: list, hashable: bool = False) -> tuple[Any, Any]:
     """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
     if value is None or isinstance(value, (str, int, float)):
         return value, None
@@ -822,35 +814,27 @@ def _restore_key(key: str, shape: Any) -> Any:
 # ----------------------------------------------------------------------------------------------------------------
 # Warnings about parts of a request that its fingerprint misses. An error would break working programs.
 
-_warned: set[object] = set()
-
-
-def _warn_once(log: logging.Logger, subject: object, message: str) -> None:
-    if subject not in _warned:
-        _warned.add(subject)
-        log.warning("%s", message)
+_RISK = "so other values get the first result; pass a dict with all values that count"
 
 
 def _request_json(request: Any, log: logging.Logger) -> str:
     """Returns the text that the fingerprint of a request is made of, and warns of what that lacks."""
-    def warn(lack: _Lack) -> None:
-        _warn_once(log, lack, f"request has {lack}, so other values get the first result; pass a dict with all values that count")
-
-    text, _ = _to_json(request, warn)
+    text, _ = _to_json(request, lambda lack, _: _warn_once(log, ("request", lack), f"request has {lack}, {_RISK}"))
     with contextlib.suppress(Exception):  # A warning must not stop the call.
-        for part, _ in _dumped_parts(request):
-            if lost := _uncompared_names(part):
-                _warn_once(log, type(part), f"{lost!r:.200} of the {type(part).__name__} in request is not fully compared, so "
-                           "other values get the first result; pass a dict with all values that count")
+        for part, kind, _ in _dumped_parts(request):
+            if lost := _uncompared_names(part, kind):
+                _warn_once(log, kind, f"{lost!r:.200} of the {kind.__name__} in request is not fully compared, {_RISK}")
     return text
 
 
-def _uncompared_names(value: Any) -> list[str]:
-    """Returns the private attributes of a model of pydantic, or the repeated fields of a form."""
-    kind = type(value)
+def _uncompared_names(value: Any, kind: Any) -> list[str]:
+    """Returns the private attributes and unset fields of a model of pydantic, or the repeated fields of a form."""
     if issubclass(kind, Mapping) and hasattr(kind, "getlist"):
         return [name for name in value if len(value.getlist(name)) > 1]
-    return list(value.__pydantic_private__ or ()) if _is_pydantic(kind) else []
+    if not hasattr(kind, "__pydantic_private__"):
+        return []
+    unset = () if hasattr(kind, "__mapper__") else _dumped_fields(kind).keys() - vars(value)  # A row has its own warning.
+    return [*(value.__pydantic_private__ or ()), *unset]
 
 
 # ----------------------------------------------------------------------------------------------------------------

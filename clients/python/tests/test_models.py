@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import sys
 import unittest
 from typing import Any
 from unittest import mock
@@ -54,6 +55,35 @@ class Excluded(Fields, table=True):
     note: str = Field(default="rent", exclude=True)
 
 
+def generated(*arguments, **options):
+    return Field(default=None, sa_column=sqlalchemy.Column(sqlalchemy.Integer, *arguments, **options))
+
+
+class Generated(Fields, table=True):
+    __mapper_args__ = {"eager_defaults": False}  # as with MySQL, which has no RETURNING
+    created: int | None = generated(server_default="1")
+    drawn: int | None = generated(default=sqlalchemy.func.abs(1))
+    updated: int | None = generated(onupdate=sqlalchemy.func.abs(1))
+    triggered: int | None = generated(server_onupdate=sqlalchemy.FetchedValue())
+
+
+class Defaulted(SQLModel, table=True):
+    id: int | None = generated(primary_key=True, server_default="1")
+    amount: int = generated(server_default="0")
+
+
+class Unassigned(Fields, table=True):
+    reason: str | None
+
+
+SCAN = sqlalchemy.Column("scan", sqlalchemy.String)
+
+
+class Scanned(Fields, table=True):
+    __mapper_args__ = {"properties": {"scan": orm.deferred(SCAN)}}
+    scan: str | None = Field(sa_column=SCAN)
+
+
 class Base(orm.DeclarativeBase):
     metadata = SQLModel.metadata
     id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
@@ -72,6 +102,26 @@ class Copying(Base):
 
     def to_dict(self):
         return {name: value for name, value in vars(self).items() if not name.startswith("_")}
+
+
+class Transfer(Base):
+    __tablename__ = "transfer"
+    __mapper_args__ = {"polymorphic_on": "kind"}
+    kind: orm.Mapped[str] = orm.mapped_column()
+    fee = orm.column_property(sqlalchemy.literal(1) + 1)
+
+    def to_dict(self):
+        return {"amount": self.amount}
+
+
+class Wire(Transfer):
+    __mapper_args__ = {"polymorphic_identity": "wire"}
+    bank: orm.Mapped[str | None]
+
+
+class Public(pydantic.BaseModel):
+    row: Fields | None = None
+    rows: list[Fields] = []
 
 
 class Envelope(pydantic.BaseModel):
@@ -101,6 +151,7 @@ NESTINGS = [lambda row: row, lambda row: {"rows": [(row,)]}, Box, lambda row: En
 class Case(unittest.TestCase):
     def setUp(self):
         self.client, self.keys = onced.MemoryClient(), map(str, itertools.count())
+        self.warned = self.enterContext(mock.patch.object(onced, "_warned", set()))
         self.engine = sqlalchemy.create_engine("sqlite://")
         self.addCleanup(self.engine.dispose)
         SQLModel.metadata.create_all(self.engine)
@@ -116,9 +167,42 @@ class Case(unittest.TestCase):
         orm.object_session(row).refresh(row)
         return row
 
-    def partly_expired(self, kind=Payout):
+    def partly_expired(self, kind=Payout, name="amount"):
         row = self.loaded(kind)
-        orm.object_session(row).expire(row, ["amount"])
+        orm.object_session(row).expire(row, [name])
+        return row
+
+    def partly_refreshed(self, kind=Payout):
+        row = self.expired(kind)
+        orm.object_session(row).refresh(row, ["id"])
+        return row
+
+    def rolled_back(self):
+        row = self.loaded()
+        orm.object_session(row).rollback()
+        return row
+
+    def inserted(self, kind):
+        with Session(self.engine, expire_on_commit=False) as session:
+            session.add(row := kind(amount=10))
+            session.commit()
+        return row
+
+    def updated(self, end, kind=Generated):
+        with Session(self.engine, expire_on_commit=False) as session:
+            row = session.get(kind, self.loaded(kind).id)
+            row.amount = 20
+            end(session)
+        return row
+
+    def queried(self, kind, *options, saved_as=None):
+        row_id = self.loaded(saved_as or kind).id
+        return self.enterContext(Session(self.engine)).get(kind, row_id, options=options)
+
+    def refreshed_with_load_only(self):
+        row = self.queried(Payout, orm.load_only(Payout.amount))
+        orm.object_session(row).commit()
+        orm.object_session(row).refresh(row)
         return row
 
     def closed(self):
@@ -130,30 +214,42 @@ class Case(unittest.TestCase):
         with Session(self.engine) as session:
             return session.get(kind, self.loaded(kind).id, options=[orm.defer(kind.note)])
 
-    def incomplete(self):
-        """Yields values whose dumps lack a field, and its name."""
+    def emptied(self):
+        """Yields values whose dumps lack a field that the row had, and its name."""
         for nest in NESTINGS:
-            for create in self.expired, self.partly_expired, self.closed:
+            for create in self.expired, self.partly_expired, self.partly_refreshed, self.rolled_back, self.closed:
                 yield nest(create()), "amount"
-            yield nest(self.deferred()), "note"
-        for kind in Computed, Wrapped, Overridden, Copying:
+        for kind in Computed, Wrapped, Overridden, Copying, Generated:
             yield self.expired(kind), "amount"
+            yield self.partly_refreshed(kind), "amount"
+        yield Public(rows=[self.partly_expired(Generated)]), "amount"
+        yield self.expired(Defaulted), "amount"
+
+    def never_loaded(self):
+        """Yields values whose dumps lack only fields that the row never had or that the database sets, and a name."""
+        for nest in NESTINGS:
+            yield nest(self.deferred()), "note"
+            yield nest(self.updated(Session.flush)), "updated"
+        yield self.updated(Session.commit), "triggered"
+        yield self.inserted(Generated), "created"
+        yield self.inserted(Unassigned), "reason"
+        yield self.queried(Payout, orm.load_only(Payout.amount)), "note"
+        yield self.refreshed_with_load_only(), "note"
+        yield self.loaded(Scanned), "scan"
+        yield Payout(), "amount"
 
     def complete(self):
         yield from (nest(self.loaded()) for nest in NESTINGS)
-        yield from (self.deferred(kind) for kind in (Serialized, Overridden, Excluded))
+        yield from (self.deferred(Excluded), self.queried(Transfer, saved_as=Wire), self.inserted(Wire))
+        yield Public(row=self.updated(Session.commit), rows=[self.partly_expired(Unassigned, "reason")])
         yield from (self.expired(kind) for kind in (Serialized, Reading))
-        yield from (Reference(content=row) for row in (self.expired(), self.deferred()))
+        yield Reference(content=self.expired())
         yield Payout(amount=10)
 
 
 class Requests(Case):
-    def setUp(self):
-        super().setUp()
-        self.warned = self.enterContext(mock.patch.object(onced, "_warned", set()))
-
     def test_warning(self):
-        for request, name in self.incomplete():
+        for request, name in itertools.chain(self.emptied(), self.never_loaded()):
             self.warned.clear()
             with self.subTest(type(request)), self.assertLogs(self.client.log) as logs:
                 self.assertEqual(self.client.once(next(self.keys), lambda: "paid", request), "paid")
@@ -189,16 +285,48 @@ class Results(Case):
         self.assertEqual(raised.exception.code, "response_not_kept")
 
     def test_not_stored(self):
-        for (result, name), key in zip(self.incomplete(), self.keys):
+        for (result, name), key in zip(self.emptied(), self.keys):
             with self.subTest(type(result)), self.assertLogs(self.client.log) as logs:
                 self.assertIs(self.client.once(key, mock.Mock(return_value=result)), result)
                 self.assertRegex(logs.output[0], f"'{name}'.*session.refresh")
                 self.check_not_kept(lambda key=key: self.client.once(key, self.fail))
 
     def test_stored(self):
-        for result, key in zip([*self.complete(), Envelope.model_construct(), Payout()], self.keys):
+        for result, key in zip([*self.complete(), Envelope.model_construct()], self.keys):
             with self.subTest(type(result)), self.assertNoLogs(self.client.log):
                 self.assertEqual(self.client.once(key, mock.Mock(return_value=result)), self.client.once(key, self.fail))
+
+    def test_stored_with_a_warning(self):
+        omitting = [self.deferred(Serialized), self.deferred(Overridden)]
+        for (result, name), key in zip([*self.never_loaded(), *((row, "note") for row in omitting)], self.keys):
+            self.warned.clear()
+            with self.subTest(name, kind=type(result)), self.assertLogs(self.client.log) as logs:
+                first = self.client.once(key, mock.Mock(return_value=result))
+                self.assertEqual(self.client.once(key, self.fail), first)
+                self.assertEqual(self.client.once(f"other {key}", mock.Mock(return_value=result)), first)
+                if isinstance(result, SQLModel):
+                    self.assertEqual(first, result.model_dump())
+                self.assertEqual(len(logs.output), 1)
+                self.assertRegex(logs.output[0], f"is stored with .*'{name}'")
+
+    def test_step_with_a_generated_column(self):
+        row = self.updated(Session.commit)
+
+        def checkout(operation, _input):
+            return operation.step("charge", lambda _: row)["amount"]
+
+        with self.assertLogs(self.client.log):
+            self.assertEqual(self.client.operation("checkout", checkout, timeout=30)("key", {}, account="ann"), 20)
+
+    def test_no_search_without_sqlalchemy(self):
+        with mock.patch.dict(sys.modules), mock.patch.object(onced, "_dumped_parts") as search:
+            del sys.modules["sqlalchemy"]
+            onced._encode_result(Envelope(content=1))
+        search.assert_not_called()
+
+    def test_search_skips_scalars(self):
+        value = Envelope(content=[1, "a", Envelope(content=1.5)])
+        self.assertEqual([kind for _, kind, _ in onced._dumped_parts(value)], [Envelope, list, Envelope])
 
     def test_step(self):
         """A later attempt gets the row from the lookup."""

@@ -14,6 +14,7 @@ import enum
 import functools
 import inspect
 import json
+import logging
 import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
 from concurrent.futures import Future
@@ -24,7 +25,7 @@ from typing import Any
 from uuid import UUID
 
 from ._errors import OncedError
-from ._models import _dump_model, _Lack
+from ._models import _dump_model, _warn_once
 from ._responses import _decode_response, _decompress, _encode_response, _values
 
 _SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
@@ -89,25 +90,26 @@ def _stored_result(stored: dict) -> Any:
     return _restore(json.loads(body.decode()), shape)
 
 
-def _refuse_unloaded(lack: _Lack) -> None:
-    if lack.is_row:
-        raise TypeError(f"{lack} cannot be stored; load them first, for example with session.refresh after a commit")
+def _refuse_emptied(lack: str, is_emptied: bool) -> None:
+    if is_emptied:
+        raise TypeError(f"{lack} cannot be stored; call session.refresh first")
+    _warn_once(logging.getLogger("onced"), lack, f"a result is stored with {lack}")
 
 
-def _to_json(value: Any, on_lack: Callable[[_Lack], None] = _refuse_unloaded) -> tuple[str, Any]:
-    """Returns a value as JSON, and its shape. It calls on_lack for each model in it whose dump lacks fields."""
+def _to_json(value: Any, on_lack: Callable = _refuse_emptied) -> tuple[str, Any]:
+    """Returns a value as JSON, and its shape. It calls on_lack for each row in it whose dump lacks fields."""
     with contextlib.suppress(TypeError):
         return json.dumps(value), None
-    unsupported: list[str | _Lack] = []
+    unsupported: list = []
     plain, shape = _flatten(value, unsupported)
     for part in unsupported:
         if isinstance(part, str):
             raise TypeError(f"{part} cannot be stored as JSON")
-        on_lack(part)
+        on_lack(*part)
     return json.dumps(plain), shape
 
 
-def _flatten(value: Any, unsupported: list[str | _Lack], hashable: bool = False) -> tuple[Any, Any]:
+def _flatten(value: Any, unsupported: list, hashable: bool = False) -> tuple[Any, Any]:
     """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
     if value is None or isinstance(value, (str, int, float)):
         return value, None
