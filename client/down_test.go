@@ -87,7 +87,7 @@ func TestLongOutageRefusesAtOnce(t *testing.T) {
 						time.Sleep(5 * time.Minute)
 					}
 					n.set(always(deliver))
-					time.Sleep(2 * time.Second)
+					time.Sleep(6 * time.Second) // A probe that hangs has the time of a try.
 					wantReserve(t, c, "back", wait, "", 0, 0)
 
 					// The earlier outage does not count for a short restart.
@@ -145,6 +145,47 @@ func TestLongOutageEndsWithoutProbes(t *testing.T) {
 			return deliver
 		})
 		wantReserve(t, c, "back", 0, "", 0, 0)
+	})
+}
+
+func TestLongOutageEndsWithSlowConnections(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		n, c := newOutage(t, threeNodes[:1])
+		defer finish(t, c, n.network)
+		wantReserve(t, c, "before", 0, "", 0, 0)
+		n.set(always(refuse))
+		wantReserve(t, c, "first", 0, onced.CodeUnavailable, 9*time.Second, 10*time.Second)
+		n.set(func(r *http.Request) act {
+			select {
+			case <-time.After(2500 * time.Millisecond):
+				return deliver
+			case <-r.Context().Done():
+				return hang
+			}
+		})
+		time.Sleep(time.Minute)
+		wantReserve(t, c, "back", 0, "", 2500*time.Millisecond, 5*time.Second)
+	})
+}
+
+func TestResponseOverrulesProbes(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		n, c := newOutage(t, threeNodes[:1])
+		defer finish(t, c, n.network)
+		wantReserve(t, c, "before", 0, "", 0, 0)
+		began := time.Now()
+		n.set(func(r *http.Request) act {
+			switch {
+			case r.Method == http.MethodGet:
+				return hang
+			case time.Since(began) < 3*time.Second:
+				return refuse
+			}
+			return deliver
+		})
+		wantReserve(t, c, "first", 0, "", 3*time.Second, 4*time.Second)
+		time.Sleep(time.Minute)
+		wantReserve(t, c, "later", 0, "", 0, 0)
 	})
 }
 

@@ -17,7 +17,8 @@ import (
 // it or is down.
 //
 // If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
-// ones. These tries find a node that is back, even if a proxy does not pass the probes.
+// ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
+// short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 
 // outageSlack lets the call that has run into an outage be the last one to wait. It can give up one pause before its deadline.
 const outageSlack = 1500 * time.Millisecond
@@ -95,16 +96,17 @@ func (c *Client) watch(i int) *nodeWatch {
 	if running, ok := c.watches.LoadOrStore(i, w); ok {
 		return running.(*nodeWatch)
 	}
-	probe := func() {
-		p, f := c.probe(c.background.ctx, c.nodes[i], checkTimeout, nil)
+	probe := func(timeout time.Duration) {
+		p, f := c.probe(c.background.ctx, c.nodes[i], timeout, nil)
 		w.silent.Store(f != nil && f.timeout)
-		w.down.Store(!p.named && !p.mute)
+		hasResponded := c.respondedAt[i].Load() > w.began.UnixNano() // A call overrules a running probe.
+		w.down.Store(!p.named && !p.mute && !hasResponded)
 	}
 	go func() { // It ends with the Client.
-		probe()
+		probe(checkTimeout)
 		close(w.known)
 		for sleep(c.background.ctx, checkDelay) && w.down.Load() {
-			probe()
+			probe(max(checkTimeout, c.TryTimeout))
 		}
 		c.watches.Delete(i)
 	}()

@@ -582,6 +582,7 @@ def _dumped_parts(root: Any) -> Iterator[tuple[Any, bool]]:
 # The limits that several parts of the client share.
 
 CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response before the client gets an error
+_TRY_TIMEOUT = 5  # seconds for one try of a call, in addition to its wait
 RECORD_TIMEOUT = 300  # seconds for which the middleware keeps trying to store the response after that
 MAX_IDLE = 60  # seconds after which an idle connection to a node is closed
 CANCEL_TIMEOUT = 60  # seconds for which a client keeps trying to cancel a reserve whose result is not known
@@ -1899,10 +1900,10 @@ class _Binding:
                 return identity, False
         return None, status < 500 and status != 401 or status == 501
 
-    def look(self, node: _Node, seen: list[_Identity]) -> bool:
+    def look(self, node: _Node, seen: list[_Identity], timeout: float = _PROBE_TIMEOUT) -> bool:
         """Adds the identity at an address to seen. Reports whether the address is mute."""
         try:
-            identity, mute = self.probe(node, _PROBE_TIMEOUT)
+            identity, mute = self.probe(node, timeout)
         except (OSError, http.client.HTTPException):
             return False
         if identity and identity.cluster and identity.members and identity not in seen:
@@ -5721,10 +5722,12 @@ def _drain_at_exit() -> None:
 # A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has refused
 # it or is down.
 #
-# A try with a wait outlasts its usual time limit only while its node is not down.
+# A try with a wait outlasts its usual time limit unless its node is down and another one is not. Without another node, it
+# would gain nothing, and a repetition could arrive too late to trust the lease of the abandoned try.
 #
 # If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
-# ones. These tries find a node that is back, even if a proxy does not pass the probes.
+# ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
+# short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 
 # These times are in seconds.
 _WATCH_PAUSE = 0.3
@@ -5739,6 +5742,7 @@ class _NodeWatch(threading.Thread):
 
     is_down = False
     is_silent = False  # The last probe has timed out.
+    has_responded = False  # The node has decided a call, which overrules a running probe.
 
     def __init__(self, binding: _Binding, node: _Node) -> None:
         super().__init__(daemon=True)
@@ -5757,7 +5761,8 @@ class _NodeWatch(threading.Thread):
         while self.binding.client() and time.monotonic() < self.needed_at + _WATCH_TIME:
             seen: list[Any] = []
             sent = time.monotonic()
-            self.is_down = not self.binding.look(self.node, seen) and not seen
+            is_mute = self.binding.look(self.node, seen, _TRY_TIMEOUT if self.is_down else _PROBE_TIMEOUT)
+            self.is_down = not (is_mute or seen or self.has_responded)
             self.is_silent = time.monotonic() - sent > _CHECK_PAUSE
             self.known.set()
             is_refused = self.is_down and not self.is_silent  # Calls still try such a node, so it needs fewer probes.
@@ -5791,8 +5796,10 @@ class _CheckedSocket:
                 data = self.sock.recv(size)
             except socket.timeout:
                 _watch_nodes(self.binding, [self.node])
-                if _is_down(self.node) and time.monotonic() >= self.usual_end:
-                    raise
+                if _is_down(self.node):
+                    _watch_nodes(self.binding, self.binding.nodes)
+                    if time.monotonic() >= self.usual_end and not all(map(_is_down, self.binding.nodes)):
+                        raise
             else:
                 self.sock.settimeout(timeout)
                 return data
@@ -6600,7 +6607,7 @@ class Client:
                 raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
                 body = fields and _encode_fields({**fields, "wait": waiting})
-                limit = min(max(left, 0.05), 5)
+                limit = min(max(left, 0.05), _TRY_TIMEOUT)
                 binding.verify(node, named, limit)
                 connection = node.connect()
                 if waiting:
@@ -6611,7 +6618,7 @@ class Client:
                 response = node.send(connection, method, path, headers, body, limit + waiting)
                 node.asked_at = 0.0
                 if node.watch and response[0] < 500:
-                    node.watch.is_down = False
+                    node.watch.has_responded, node.watch.is_down = True, False
                 return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)

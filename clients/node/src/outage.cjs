@@ -4,25 +4,31 @@
 // A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has
 // refused it or is down.
 //
-// A try with a wait outlasts its usual time limit only while its node is not down.
+// A try with a wait outlasts its usual time limit unless its node is down and another one is not. Without another node,
+// it would gain nothing, and a repetition could arrive too late to trust the lease of the abandoned try.
 //
 // If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
-// ones. These tries find a node that is back, even if a proxy does not pass the probes.
+// ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
+// short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 'use strict'
 
 const { probeTimeout, samples } = require('./binding.cjs')
 const { detached } = require('./detached.cjs')
 const { OncedError } = require('./errors.cjs')
-const { sleep } = require('./limits.cjs')
+const { sleep, tryTimeout } = require('./limits.cjs')
 const { frames } = require('./nesting.cjs')
 const { enclosingCalls } = require('./running.cjs')
 
 /** @typedef {{ index: number, notBefore: number, refusals?: number }} NodeOfCall */
-/** @typedef {{ began: number, neededAt: number, known?: Promise<void>, isDown?: boolean, isSilent?: boolean }} Watch */
+/**
+ * @typedef {{
+ *   began: number, neededAt: number, known?: Promise<void>, isDown?: boolean, isSilent?: boolean, hasResponded?: boolean
+ * }} Watch
+ */
 
 const watchPause = 300
-// A probe keeps the process alive while it connects. So all repeated probes start together, and leave a gap for an exit.
-const roundTime = probeTimeout + watchPause
+// A probe keeps the process alive while it connects. So the probes of silent nodes end together, and leave a gap for an exit.
+const roundTime = tryTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
@@ -74,9 +80,9 @@ class Outage {
     return this.isDown(index) && this.#watches[index].isSilent
   }
 
-  /** @type {(index: number) => void} records that a node has decided a call */
+  /** @type {(index: number) => void} records that a node has decided a call, which overrules a running probe */
   responded(index) {
-    if (this.isDown(index)) this.#watches[index].isDown = false
+    if (this.#watches[index]) Object.assign(this.#watches[index], { isDown: false, hasResponded: true })
   }
 
   /** @type {(wait: number, timeout: number) => boolean} reports whether a reserve gets only one round of tries */
@@ -92,7 +98,8 @@ class Outage {
   }
 
   /**
-   * Probes the node of a try that waits. Calls abandon if that node is down after the try's usual time limit.
+   * Probes the node of a try that waits. After the try's usual time limit, it calls abandon if that node is down and
+   * another one is not.
    * @param {number} index
    * @param {number} limit
    * @param {() => void} abandon
@@ -102,7 +109,8 @@ class Outage {
     let waited = 0
     return setInterval(() => {
       waited += checkPause
-      if (this.#watch(index).isDown && waited >= limit) abandon()
+      const hasAlternative = this.#watch(index).isDown && this.watchAll().some(watch => !watch.isDown)
+      if (hasAlternative && waited >= limit) abandon()
     }, checkPause).unref()
   }
 
@@ -118,11 +126,13 @@ class Outage {
   /** @type {(index: number, watch: Watch) => Promise<void>} */
   async #probe(index, watch) {
     const { signal } = this.probes
-    const { identity, isMute, timedOut } = await this.binding.probe(index, probeTimeout, signal)
+    const laterTimeout = watch.isSilent ? roundTime - performance.now() % roundTime : tryTimeout
+    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? laterTimeout : probeTimeout, signal)
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
-    watch.isDown = !identity && !isMute && isNeeded
+    watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    sleep(watch.isDown ? roundTime - performance.now() % roundTime : watchPause, true).then(() => {
+    const isRefused = watch.isDown && !timedOut // Calls still try such a node, so it needs fewer probes.
+    sleep(isRefused ? checkPause : watchPause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })

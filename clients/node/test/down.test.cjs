@@ -15,13 +15,17 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
   before(async () => { node = await startNode() })
   after(() => node.stop())
 
-  /** state.fault returns what happens to a request: 'freeze', 'break', or nothing. state.tries has the reserves. */
+  /**
+   * state.fault returns what happens to a request: 'freeze', 'break', or nothing. state.tries has the reserves.
+   * A request is delayed until the result of state.delay is resolved.
+   */
   async function setUp(t, count, members = 1) {
     const state = { fault: () => {}, tries: [] }
     const proxies = await Promise.all(Array.from({ length: count }, (_, index) => listen(async (req, res) => {
       const body = await text(req)
       const isTry = req.url.endsWith('/reserve')
       if (isTry) state.tries.push({ index, waits: JSON.parse(body).wait !== '0ms' })
+      await state.delay?.(isTry)
       const fault = state.fault(index, isTry)
       if (fault === 'break') res.destroy()
       if (fault) return
@@ -46,6 +50,41 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
     const began = performance.now()
     await client.reserve(key, { wait: '60s' })
     assert.ok(performance.now() - began > 4900, 'the try has become shorter')
+    await close()
+  })
+
+  for (const count of [1, 3]) {
+    it(`keep a try that waits if no other node could take it: ${count}`, async t => {
+      const { client, state, close, key } = await setUp(t, count)
+      const thawed = sleep(7500)
+      state.delay = () => thawed
+      await client.reserve(key, { wait: '30s', lease: '9s' })
+      assert.equal(state.tries.length, 1)
+      await close()
+    })
+  }
+
+  it('are found again if new connections are slow', async t => {
+    const { client, state, close, key } = await setUp(t, 1)
+    client.timeout = 3000
+    state.fault = () => 'freeze'
+    const reserve = () => sleep(100).then(() => client.reserve(randomUUID(), { wait: '1s' })).catch(error => error)
+    while (!(await reserve()).refused) t.signal.throwIfAborted()
+    state.fault = () => {}
+    state.delay = isTry => isTry || sleep(1500)
+    while (await reserve() instanceof Error) t.signal.throwIfAborted()
+    assert.ok((await client.reserve(key)).token)
+    await close()
+  })
+
+  it('are not those that respond to a call while a probe hangs', async t => {
+    const { client, state, close, key } = await setUp(t, 1)
+    await client.reserve(key)
+    state.delay = isTry => isTry || new Promise(() => {})
+    await assert.rejects(client.reserve(key, { wait: '1800ms' }), { code: 'request_in_progress' })
+    await sleep(2500)
+    client.timeout = 3000
+    assert.ok((await client.reserve(randomUUID())).token)
     await close()
   })
 

@@ -49,6 +49,15 @@ class Down(unittest.TestCase):
 
             address.connect, address.send = connect, send
 
+    def delay_probes(self, delay):
+        def probe(address, timeout, deliver=self.client._binding.probe):
+            time.sleep(min(delay, timeout))
+            if timeout < delay:
+                raise socket.timeout
+            return deliver(address, timeout)
+
+        self.client._binding.probe = probe
+
     def error_of(self, **options):
         with self.assertRaises(onced.OncedError) as caught:
             self.client.reserve(self.key, **options)
@@ -74,6 +83,32 @@ class Down(unittest.TestCase):
             other = onced.Client([node.url])
             other.complete(self.key, other.get(self.key)["token"], {"status": 201})
             self.assertTrue(duplicate.result()["replayed"])
+
+    def test_a_waiting_try_stays_if_no_other_node_could_take_it(self):
+        for count in 1, 3:
+            with self.subTest(count):
+                self.connect(count)
+                self.client.reserve(self.key, lease=300)
+                self.delay_probes(60)
+                self.assertEqual(self.error_of(wait=5.5).code, "request_in_progress")
+                self.assertEqual(self.tries, [(0, False), (0, True)])
+
+    def test_a_node_with_slow_connections_is_found_again(self):
+        self.connect(1)
+        self.fault = lambda index: "refuse"
+        eventually(lambda: "all nodes are down" in self.error_of(timeout=0.5).detail)
+        self.delay_probes(1.3)
+        self.fault = lambda index: None
+        eventually(lambda: not self.client.nodes[0].watch.is_down)
+        self.assertFalse(self.client.reserve(self.key, timeout=2)["replayed"])
+
+    def test_a_response_overrules_a_running_probe(self):
+        self.connect(1)
+        self.client.reserve(self.key)
+        self.delay_probes(60)
+        self.assertEqual(self.error_of(wait=1.5).code, "request_in_progress")
+        eventually(lambda: not self.client.nodes[0].watch.is_alive())
+        self.assertFalse(self.client.reserve(uuid.uuid4().hex, timeout=2)["replayed"])
 
     def test_a_load_balancer_gets_no_wait_until_the_key_is_busy(self):
         self.connect(1, members=3)

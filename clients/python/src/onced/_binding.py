@@ -174,10 +174,10 @@ class _Binding:
                 return identity, False
         return None, status < 500 and status != 401 or status == 501
 
-    def look(self, node: _Node, seen: list[_Identity]) -> bool:
+    def look(self, node: _Node, seen: list[_Identity], timeout: float = _PROBE_TIMEOUT) -> bool:
         """Adds the identity at an address to seen. Reports whether the address is mute."""
         try:
-            identity, mute = self.probe(node, _PROBE_TIMEOUT)
+            identity, mute = self.probe(node, timeout)
         except (OSError, http.client.HTTPException):
             return False
         if identity and identity.cluster and identity.members and identity not in seen:

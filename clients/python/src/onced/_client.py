@@ -27,7 +27,7 @@ from ._fingerprint import fingerprint
 from ._hooks import _current
 from ._keys import _account_name, tenant_of
 from ._labels import _explain_old_node, _with_label_fields
-from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
+from ._limits import _TRY_TIMEOUT, CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
 from ._named import NamedOperation, _Registration
 from ._nesting import _is_nested, _NotingError
@@ -311,7 +311,7 @@ class Client:
                 raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
                 body = fields and _encode_fields({**fields, "wait": waiting})
-                limit = min(max(left, 0.05), 5)
+                limit = min(max(left, 0.05), _TRY_TIMEOUT)
                 binding.verify(node, named, limit)
                 connection = node.connect()
                 if waiting:
@@ -322,7 +322,7 @@ class Client:
                 response = node.send(connection, method, path, headers, body, limit + waiting)
                 node.asked_at = 0.0
                 if node.watch and response[0] < 500:
-                    node.watch.is_down = False
+                    node.watch.has_responded, node.watch.is_down = True, False
                 return self._accept(node, named, *response, member)
             except _OtherCluster as refusal:
                 error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)

@@ -1,6 +1,7 @@
 """The limits that several parts of the client share."""
 
 CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response before the client gets an error
+_TRY_TIMEOUT = 5  # seconds for one try of a call, in addition to its wait
 RECORD_TIMEOUT = 300  # seconds for which the middleware keeps trying to store the response after that
 MAX_IDLE = 60  # seconds after which an idle connection to a node is closed
 CANCEL_TIMEOUT = 60  # seconds for which a client keeps trying to cancel a reserve whose result is not known

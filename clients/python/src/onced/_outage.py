@@ -4,10 +4,12 @@ find out which nodes are down, because a try would wait long for a silent one.
 A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has refused
 it or is down.
 
-A try with a wait outlasts its usual time limit only while its node is not down.
+A try with a wait outlasts its usual time limit unless its node is down and another one is not. Without another node, it
+would gain nothing, and a repetition could arrive too late to trust the lease of the abandoned try.
 
 If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the silent
-ones. These tries find a node that is back, even if a proxy does not pass the probes.
+ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
+short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from ._binding import _PROBE_TIMEOUT, _SAMPLES, _Binding
 from ._errors import OncedError
 from ._greenlets import _await_green
 from ._hosts import _run_in_thread
+from ._limits import _TRY_TIMEOUT
 from ._nesting import _is_nested
 from ._transport import _Node
 
@@ -37,6 +40,7 @@ class _NodeWatch(threading.Thread):
 
     is_down = False
     is_silent = False  # The last probe has timed out.
+    has_responded = False  # The node has decided a call, which overrules a running probe.
 
     def __init__(self, binding: _Binding, node: _Node) -> None:
         super().__init__(daemon=True)
@@ -55,7 +59,8 @@ class _NodeWatch(threading.Thread):
         while self.binding.client() and time.monotonic() < self.needed_at + _WATCH_TIME:
             seen: list[Any] = []
             sent = time.monotonic()
-            self.is_down = not self.binding.look(self.node, seen) and not seen
+            is_mute = self.binding.look(self.node, seen, _TRY_TIMEOUT if self.is_down else _PROBE_TIMEOUT)
+            self.is_down = not (is_mute or seen or self.has_responded)
             self.is_silent = time.monotonic() - sent > _CHECK_PAUSE
             self.known.set()
             is_refused = self.is_down and not self.is_silent  # Calls still try such a node, so it needs fewer probes.
@@ -89,8 +94,10 @@ class _CheckedSocket:
                 data = self.sock.recv(size)
             except socket.timeout:
                 _watch_nodes(self.binding, [self.node])
-                if _is_down(self.node) and time.monotonic() >= self.usual_end:
-                    raise
+                if _is_down(self.node):
+                    _watch_nodes(self.binding, self.binding.nodes)
+                    if time.monotonic() >= self.usual_end and not all(map(_is_down, self.binding.nodes)):
+                        raise
             else:
                 self.sock.settimeout(timeout)
                 return data

@@ -71,7 +71,11 @@ final class Binding {
 
     /** Makes a call that every node refuses. The node names its cluster, and closes the connection. */
     Reply probe(URI node) throws InterruptedException {
-        return transport.send(node, "unknown", new Key("-", "", null), "renew", "{}", SILENCE.toMillis());
+        return probe(node, SILENCE.toMillis());
+    }
+
+    Reply probe(URI node, long millis) throws InterruptedException {
+        return transport.send(node, "unknown", new Key("-", "", null), "renew", "{}", millis);
     }
 
     private List<Sighting> sample(URI node, Map<URI, String> notes) throws InterruptedException {

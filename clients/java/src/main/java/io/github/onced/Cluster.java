@@ -12,7 +12,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** Repeats each call on one node after the other, until a node of the right cluster accepts or refuses it. */
 final class Cluster {
-    private static final long TRY_MILLIS = 5000;
+    static final long TRY_MILLIS = 5000;
 
     final Tasks tasks = new Tasks();
     final Duration timeout;

@@ -13,7 +13,8 @@ import java.util.concurrent.*;
  * refused it or is down.
  *
  * <p>If all nodes have been down for longer than a reserve would wait for them, it tries each one once, and skips the
- * silent ones.
+ * silent ones. Only the first probe of a node is short. The later ones have as much time as a try, so that slow
+ * connections cannot keep a working node down.
  */
 final class Outage {
     private static final Duration WATCH_TIME = Duration.ofMinutes(10); // after which an unneeded watch ends
@@ -80,7 +81,8 @@ final class Outage {
 
     private boolean fails(URI node) throws InterruptedException {
         Deadline soon = Deadline.after(SILENCE);
-        boolean fails = binding.probe(node).cluster().isEmpty();
+        Reply reply = down.containsKey(node) ? binding.probe(node, Cluster.TRY_MILLIS) : binding.probe(node);
+        boolean fails = reply.cluster().isEmpty();
         if (fails && soon.hasPassed()) {
             silent.add(node);
         } else {

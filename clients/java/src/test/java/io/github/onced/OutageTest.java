@@ -5,9 +5,11 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.net.URI;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -67,6 +69,30 @@ class OutageTest {
             down = List.of();
             if (!pin.isEmpty()) {
                 assertEquals(7, run(onced));
+            }
+        }
+    }
+
+    @Test
+    void aSlowNodeIsFoundAfterALongOutage() throws IOException, InterruptedException {
+        down = List.of(0);
+        try (var nodes = new VectorNodes(1, (address, call, body, exchange) -> {
+            if (down.isEmpty()) {
+                Thread.sleep(call.equals("renew") ? 2200 : 0); // Probes need new connections.
+                exchange.getResponseHeaders().set("Onced-Cluster", CLUSTER);
+                VectorNodes.send(exchange, VectorNodes.ACCEPTED.get(call));
+            }
+        })) {
+            var urls = List.of(URI.create(nodes.urls.get(0)));
+            var outage = new Outage(new Binding(urls, CLUSTER, new Transport(nodes.token, null)), urls, new Tasks());
+            outage.watchAll();
+            while (outage.down.isEmpty()) { // The class has a time limit.
+                Thread.sleep(10);
+            }
+            down = List.of();
+            while (!outage.down.isEmpty()) {
+                assertEquals(Set.of(), outage.silent);
+                Thread.sleep(10);
             }
         }
     }
