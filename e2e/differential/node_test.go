@@ -121,7 +121,11 @@ func (n *node) noteResult(c *command.Command, r fsm.Result) {
 	n.note("EncodeResult", encoded, err)
 	switch id := (onced.ID{Key: "k"}); {
 	case c.GetReserve() != nil || c.GetAsk() != nil:
-		n.note("ReserveResult", all(fsm.ReserveResult(id, r)))
+		granted, err := fsm.ReserveResult(id, r)
+		if q := granted.Question; q != nil && q.Order {
+			q.Request = "" // Release 1.2.0 shows the key of another account there.
+		}
+		n.note("ReserveResult", all(granted, err))
 	case c.GetImport() != nil:
 		n.note("ImportResult", all(fsm.ImportResult(r)))
 	case c.GetWriteValues() != nil:
