@@ -143,7 +143,11 @@ func (b *Breaker) backlog() backlog {
 	if len(running) < minBacklog {
 		return backlog{}
 	}
-	room := b.pace.finishedIn(b.timeout*85/100) + 1 - len(running)
+	period := b.timeout * 85 / 100
+	if len(b.queue.waiters) > 0 { // They take all room at once, so an error of the estimate would hit many.
+		period = b.timeout * 80 / 100
+	}
+	room := b.pace.finishedIn(period) + 1 - len(running)
 	overdue := slices.DeleteFunc(running, func(a *Attempt) bool { return a.startedAt.After(due) })
 	return backlog{accounts: affected(overdue), room: room}
 }
