@@ -103,7 +103,11 @@ func byHost(acts map[string]act) func(*http.Request) act {
 // RoundTrip implements http.RoundTripper.
 func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Close { // A probe for the cluster. The acts are for calls; cluster_test.go tests the probes.
-		return n.serve(r.Context(), r, nil)
+		w := httptest.NewRecorder() // It is not among n.late, because it can begin while a test waits for those.
+		in := httptest.NewRequestWithContext(r.Context(), r.Method, r.URL.String(), nil)
+		in.Header = r.Header.Clone()
+		n.handler.ServeHTTP(w, in)
+		return w.Result(), nil
 	}
 	n.open.Add(1)
 	defer n.open.Add(-1)
