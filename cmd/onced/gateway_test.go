@@ -161,7 +161,7 @@ func TestGatewayOverTLS(t *testing.T) {
 	sendCharge(t, g.gateway, "acme", "k", "{}").want(t, "retry", 201, "true")
 	foreign := startGateway(t, node.api, file, "--ca", certtest.New(t).File, "--request-timeout", "500ms")
 	sendCharge(t, foreign.gateway, "acme", "k", "{}").want(t, "wrong authority", 503, "unavailable")
-	if line := foreign.waitLine(t, "the cluster did not decide in time"); !strings.Contains(line, "unknown authority") {
+	if line := foreign.waitLine(t, failedCall); !strings.Contains(line, "unknown authority") {
 		t.Error(line)
 	}
 	if charges.Load() != 1 {
@@ -246,6 +246,9 @@ func TestGatewaySecret(t *testing.T) {
 	}
 }
 
+// failedCall is in the log line of a call that has run out of time, and in that of one that an outage has refused at once.
+const failedCall = " the call"
+
 // TestGatewayWithoutNodes checks that only unprotected requests work if no node responds.
 func TestGatewayWithoutNodes(t *testing.T) {
 	t.Parallel()
@@ -258,7 +261,7 @@ func TestGatewayWithoutNodes(t *testing.T) {
 	if charges.Load() != 0 || strings.Contains(string(s.body), "127.0.0.1") {
 		t.Errorf("%d charges, the client got %s", charges.Load(), s.body)
 	}
-	if line := g.waitLine(t, "the cluster did not decide in time"); !strings.Contains(line, "connection refused") {
+	if line := g.waitLine(t, failedCall); !strings.Contains(line, "connection refused") {
 		t.Error(line)
 	}
 	if status, _ := request(t, "GET", g.gateway+"/", "", ""); status != 201 {
