@@ -34,7 +34,7 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 		q.body = wire.EncodeReserve(r)
 	} else {
 		q.op = "" // A batch cannot wait.
-		// The repetition of an answer would skip the node's pause before the next lookup.
+		// If an answer were sent twice, the node would not pause before the next lookup.
 		q.mayWithholdWait = r.Pays == nil || r.Pays.Answer.Token == 0
 		q.prepare = func(wait time.Duration) (string, []byte) {
 			r := r

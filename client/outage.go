@@ -20,7 +20,7 @@ import (
 // ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
 // short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 
-// outageSlack lets the call that has run into an outage be the last one to wait. It can give up one pause before its deadline.
+// outageSlack makes sure that the next call is refused at once, although a call can give up one pause before its deadline.
 const outageSlack = 1500 * time.Millisecond
 
 // nodeWatch probes a node until it responds.
@@ -113,7 +113,7 @@ func (c *Client) watch(i int) *nodeWatch {
 	return w
 }
 
-// downWatch returns the watch of node i, or nil unless that node is known to be down.
+// downWatch returns the watch of node i if that node is known to be down, and otherwise nil.
 func (c *Client) downWatch(i int) *nodeWatch {
 	if w, ok := c.watches.Load(i); ok && w.(*nodeWatch).down.Load() {
 		return w.(*nodeWatch)

@@ -23,7 +23,11 @@ type tap struct {
 
 // newTap returns a tap that keeps maxBody bytes, or enough to detect the type of the content.
 func newTap(w http.ResponseWriter, maxBody int64, a adapter) *tap {
-	return &tap{ResponseWriter: w, copy: recorder{header: w.Header(), limit: max(maxBody, 512), adapter: a}, inherited: w.Header().Clone()}
+	return &tap{
+		ResponseWriter: w,
+		copy:           recorder{header: w.Header(), limit: max(maxBody, 512), adapter: a},
+		inherited:      w.Header().Clone(),
+	}
 }
 
 // WriteHeader implements http.ResponseWriter.

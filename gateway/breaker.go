@@ -24,7 +24,8 @@ var errNotWanted = onced.Problemf(onced.CodeUnavailable, "the client has left or
 func (o *operation) passBreaker(left time.Duration) error {
 	route := o.policy.Match
 	if o.policy.HasBreaker {
-		o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, breaker.TargetOf(o.req, o.body), o.policy.Timeout, o.policy.Wait)
+		target := breaker.TargetOf(o.req, o.body)
+		o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout, o.policy.Wait)
 	}
 	cause := o.circuit.Stopped()
 	if cause == "" {

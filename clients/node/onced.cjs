@@ -1355,7 +1355,7 @@ const watchPause = 300
 const roundTime = tryTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
-// The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+// A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
 const outageSlack = 1500
 
 /** @type {() => boolean} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
@@ -4543,7 +4543,7 @@ class Client {
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
-    // The repetition of an answer would skip the node's pause before the next lookup.
+    // If an answer were sent twice, the node would not pause before the next lookup.
     const more = { wait: maxWait, mayJoin: true, begins: !fields.step, mayWithholdWait: !pays?.answer }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)
@@ -8053,4 +8053,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.61ae3bbf827a0747')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.031697dd732109b5')] ??= module.exports

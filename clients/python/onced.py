@@ -5717,7 +5717,7 @@ def _drain_at_exit() -> None:
 _WATCH_PAUSE = 0.3
 _WATCH_TIME = 600  # after which a watch ends if nobody has needed it
 _CHECK_PAUSE = 1  # between the probes for a try that waits
-# The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+# A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
 _OUTAGE_SLACK = 1.5
 
 
@@ -6522,7 +6522,7 @@ class Client:
                 first.wait()
             if result := first.decide(member):
                 return result
-            # The repetition of an answer would skip the node's pause before the next lookup.
+            # If an answer were sent twice, the node would not pause before the next lookup.
             is_answer = "answer" in (fields.get("pays") or ())
             return self._call("POST", _path(key, call, scope), fields, member, **options, began=first.began,
                               uncertain=first.uncertain, begins=call == "reserve" and not fields.get("step"),

@@ -81,7 +81,7 @@ class Client {
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
-    // The repetition of an answer would skip the node's pause before the next lookup.
+    // If an answer were sent twice, the node would not pause before the next lookup.
     const more = { wait: maxWait, mayJoin: true, begins: !fields.step, mayWithholdWait: !pays?.answer }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)

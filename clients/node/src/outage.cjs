@@ -31,7 +31,7 @@ const watchPause = 300
 const roundTime = tryTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
-// The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+// A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
 const outageSlack = 1500
 
 /** @type {() => boolean} A nested call keeps trying, because its failure would leave the outer outcome unknown. */

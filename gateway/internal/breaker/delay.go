@@ -31,7 +31,7 @@ type waiter struct {
 	isCompared bool
 }
 
-// roomFor returns how many more attempts that are able to wait a service with a backlog may get.
+// roomFor returns how many waiters a service with a backlog may get now. Between two rounds, it gets none.
 func (q *queue) roomFor(late backlog) int {
 	if time.Now().Before(q.nextRound) {
 		return 0

@@ -20,7 +20,7 @@ const (
 	anySegment = "*"
 )
 
-// Target is what a request asks of the service.
+// Target describes the operation that a request calls, so that requests can be compared.
 type Target struct {
 	segments []string
 	name     string // the segments that are not IDs

@@ -2,8 +2,8 @@ package breaker
 
 import "time"
 
-// The pause after a trial is twice as long as the trouble had lasted, within these limits. A request that is like those that have
-// failed waits up to twice as long, so that a broken endpoint or a failing account cannot take all trials.
+// The pause after a trial is twice the age of the stop at that trial, within these limits. The pause doubles again for a request
+// that resembles the failed ones, so that a broken endpoint or a failing account cannot take all trials.
 const (
 	minPause = 200 * time.Millisecond
 	maxPause = 4500 * time.Millisecond

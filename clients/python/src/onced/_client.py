@@ -242,7 +242,7 @@ class Client:
                 first.wait()
             if result := first.decide(member):
                 return result
-            # The repetition of an answer would skip the node's pause before the next lookup.
+            # If an answer were sent twice, the node would not pause before the next lookup.
             is_answer = "answer" in (fields.get("pays") or ())
             return self._call("POST", _path(key, call, scope), fields, member, **options, began=first.began,
                               uncertain=first.uncertain, begins=call == "reserve" and not fields.get("step"),

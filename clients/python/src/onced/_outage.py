@@ -31,7 +31,7 @@ from ._transport import _Node
 _WATCH_PAUSE = 0.3
 _WATCH_TIME = 600  # after which a watch ends if nobody has needed it
 _CHECK_PAUSE = 1  # between the probes for a try that waits
-# The call that has run into an outage must be the last one to wait. It can give up one pause before its deadline.
+# A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
 _OUTAGE_SLACK = 1.5
 
 
