@@ -34,6 +34,19 @@ func (c *testCluster) wantRefusal(i int, text string) {
 	c.stop(i)
 }
 
+// wantWaiting starts a node, and expects it to keep running without a cluster, and to log text.
+func (c *virtualCluster) wantWaiting(i int, text string) {
+	c.t.Helper()
+	log := c.captureLog(i)
+	c.start(i)
+	time.Sleep(2 * time.Minute)
+	node := c.nodes[i]
+	if node.Err() != nil || node.ClusterID() != "" || !strings.Contains(log.String(), text) {
+		c.t.Errorf("got the error %v and the cluster %q, want a node that waits and logs %q:\n%.2000s", node.Err(), node.ClusterID(), text, log)
+	}
+	c.stop(i)
+}
+
 // wantMemberships compares the end of the membership's history with want.
 func (c *testCluster) wantMemberships(want ...string) {
 	c.t.Helper()
@@ -147,7 +160,7 @@ func TestClusterID(t *testing.T) {
 		c.stop(0)
 		c.wantRefusal(0, "the data directory belongs to cluster "+own)
 		c.loseDisk(0)
-		c.wantRefusal(0, "no peer belongs to cluster another")
+		c.wantWaiting(0, "no peer belongs to cluster another")
 		c.wantRefusal(c.addNode("n4", 1), "but --cluster-id is another")
 		c.peers, c.nodes = c.peers[:3], c.nodes[:3]
 
@@ -161,6 +174,8 @@ func TestClusterID(t *testing.T) {
 		}
 		c.start(1)
 		c.start(2)
+		c.wantWaiting(0, "no peer belongs to cluster "+own)
+		c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.Replace = "" })
 		c.wantRefusal(0, "no peer belongs to cluster "+own)
 		c.peers = c.peers[:1]
 		c.wantRefusal(0, "no peer belongs to cluster "+own)

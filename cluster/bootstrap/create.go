@@ -15,8 +15,10 @@ import (
 func (b *Bootstrapper) waitForPeers(ctx context.Context) (Decision, error) {
 	pause := b.newPause("waiting for the peers to create a cluster")
 	if b.cfg.ClusterID != "" {
-		pause.step = "the data directory is empty; looking for cluster " + b.cfg.ClusterID
+		pause.step = "the data directory is empty; looking for cluster " + b.cfg.ClusterID +
+			"; if the data of all nodes is lost, restore a backup"
 	}
+	var warn sync.Once
 	for {
 		replies := b.sendHellos(ctx, b.otherPeers())
 		// Look at the identity after the replies have arrived. If this node was invited in the
@@ -30,6 +32,10 @@ func (b *Bootstrapper) waitForPeers(ctx context.Context) (Decision, error) {
 		member, missing, refused := findCluster(b.cfg.ClusterID, b.otherPeers(), replies)
 		create := false
 		switch {
+		case refused != nil && b.cfg.ClusterID != "" && b.cfg.Replace != "":
+			// Such a node expects to start empty. While it waits, onced status can tell the operator what has happened.
+			warn.Do(func() { b.cfg.Logger.Warn(refused.Error()) })
+			missing, refused = []string{"a node that has the cluster's data"}, nil
 		case refused != nil:
 		case member != nil && b.cfg.Replace != "":
 			if len(member.Members) > 0 {
