@@ -19,11 +19,18 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/keyscmd"
 	"github.com/onced/onced/cmd/onced/internal/server"
+	"github.com/onced/onced/cmd/onced/internal/setupcmd"
 	"github.com/onced/onced/cmd/onced/internal/transfercmd"
 	"github.com/onced/onced/internal/terminal"
 )
 
 type commands struct {
+	Init      setupcmd.Init      `cmd:"" group:"Set up production" help:"Create a cluster, and write a folder for each node. Run it once, on the first node."`
+	Install   setupcmd.Install   `cmd:"" group:"Set up production" help:"Install a node's or a service's folder on this machine, and start or reload its unit."`
+	Connect   setupcmd.Connect   `cmd:"" group:"Set up production" help:"Write the folder for a new service, and HAProxy's file."`
+	Reconnect setupcmd.Reconnect `cmd:"" group:"Set up production" help:"Update a service's folder after a restore, or after the nodes have changed."`
+	Renew     setupcmd.Renew     `cmd:"" group:"Set up production" help:"Renew the nodes' certificates, or write the folder for another machine."`
+
 	Serve   serveCommand   `cmd:"" group:"Run onced" help:"Run a node. It includes a gateway if routes are configured."`
 	Gateway gatewayCommand `cmd:"" group:"Run onced" help:"Run a gateway without a node, next to the service that it protects."`
 	Verify  verifyCommand  `cmd:"" group:"Run onced" help:"Check a configuration file, and test its gateway and service with a sample request."`

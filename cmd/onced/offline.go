@@ -31,13 +31,15 @@ func (f offlineFlags) config(a *cli.App) (cluster.OfflineConfig, error) {
 
 // nextSteps is printed after a command has created a new cluster.
 const nextSteps = `
-Next steps:
-  1. Wherever cluster_id is set, in nodes, gateways, or clients, change it to the
-     new ID. Other gateways and clients switch by themselves.
-  2. Start this node as usual. Until most of --nodes have joined it, commands
-     need the new ID in --cluster-id or ONCED_CLUSTER_ID.
-  3. Move the data directory of each other node aside, and keep it: it may have
-     keys that this node lacks. Start that node with --replace and its own name.
+Next steps, as in docs/production.md#restore-a-backup:
+  1. Stop the callers that have no cluster_id, such as Redis clients. They would
+     use the new cluster before it has the missing keys.
+  2. Move the data directory of each other node aside, and keep it: it may have
+     keys that this node lacks.
+  3. Give all nodes the new ID, with onced renew --restored ID and onced install.
+     Without a setup folder, set cluster_id, and replace with each node's name.
+  4. Start the nodes, and import the missing keys. Commands need the new ID too.
+  5. Only then give gateways and clients the new ID, with onced reconnect.
 `
 
 // errInterrupted ends the work of a command after a signal.

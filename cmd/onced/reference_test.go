@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -26,6 +27,21 @@ func TestReference(t *testing.T) {
 	t.Run("commands", m.checkCommands)
 	t.Run("settings", m.checkSettings)
 	t.Run("alerts", checkAlerts)
+	t.Run("embedded alerts", checkEmbeddedAlerts)
+}
+
+// checkEmbeddedAlerts checks the copy that onced init writes. Go cannot embed a file from another directory.
+func checkEmbeddedAlerts(t *testing.T) {
+	const embedded = "internal/setupcmd/alerts.yaml"
+	want := readFile(t, root+"/deploy/alerts.yaml")
+	if os.Getenv("ONCED_WRITE_REFERENCE") != "" {
+		if err := os.WriteFile(embedded, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if readFile(t, embedded) != want {
+		t.Errorf("%s is stale; run scripts/reference", embedded)
+	}
 }
 
 // manual renders the definitions of the command line as Markdown.
@@ -37,10 +53,12 @@ type manual struct {
 
 // guides contains the page that explains when and how to use a command.
 var guides = map[string]string{
+	"init": "production.md", "connect": "production.md#connect-your-service", "reconnect": "production.md#restore-a-backup",
+	"renew": "production.md#renew-the-certificates",
 	"serve": "cluster.md", "gateway": "gateway.md", "verify": "rollout.md", "token": "security.md#api-tokens",
 	"status": "cluster.md", "doctor": "cluster.md", "routes": "changes.md",
 	"gap": "changes.md#gaps", "members": "cluster.md#add-a-node", "move": "cluster.md#move-nodes", "upgrade": "upgrade.md", "migrate": "upgrade-old.md#from-010",
-	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "backup.md#restore-a-backup",
+	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "production.md#restore-a-backup",
 	"recover": "backup.md#recover-from-a-lost-majority", "dev": "gateway.md#try-it",
 	"keys get": "troubleshooting.md#was-this-customer-charged", "keys list": "guards.md#labels",
 	"keys resolve": "troubleshooting.md#a-key-is-stuck", "keys resume": "troubleshooting.md#a-named-operation-has-stopped",

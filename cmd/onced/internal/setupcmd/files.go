@@ -1,0 +1,117 @@
+package setupcmd
+
+import (
+	"bytes"
+	"embed"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/template"
+
+	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/textfile"
+)
+
+// The files by which the commands recognize a folder.
+const (
+	nodeFile    = "onced.yaml"
+	addressFile = "address" // in a node's folder
+	serviceFile = "service.env"
+	gatewayFile = "gateway.yaml"
+	secretFile  = "gateway-secret"
+)
+
+// files contains the contents of files by their relative paths. A command collects them first, so that it has written
+// nothing when it refuses.
+type files map[string][]byte
+
+// readFiles returns the files in a directory, without those that are hidden.
+func readFiles(dir string) (files, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	f := files{}
+	for _, entry := range entries {
+		if entry.IsDir() || strings.HasPrefix(entry.Name(), ".") {
+			continue
+		}
+		if f[entry.Name()], err = readFile(filepath.Join(dir, entry.Name())); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// readFile decodes the files that the commands edit. It leaves all others unchanged, because each byte of a secret can count.
+func readFile(path string) ([]byte, error) {
+	if isSettings(path) || slices.Contains([]string{addressFile, "tokens"}, filepath.Base(path)) {
+		return textfile.Read(path)
+	}
+	return textfile.ReadBytes(path, textfile.MaxSize)
+}
+
+func (f files) names() []string { return slices.Sorted(maps.Keys(f)) }
+
+// write writes the files below dir, for their owner only.
+func (f files) write(dir string) error {
+	for _, name := range f.names() {
+		if err := writeFile(filepath.Join(dir, name), f[name], 0o600, -1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeFile replaces a file, so that a crash or a reload finds either its old or its new content. With the group -1, the
+// file gets the usual one.
+func writeFile(path string, content []byte, mode fs.FileMode, group int) error {
+	dir := filepath.Dir(path)
+	if err := durable.MkdirAll(dir); err != nil {
+		return err
+	}
+	next, err := os.CreateTemp(dir, ".new-*")
+	if err != nil {
+		return err
+	}
+	_, err = next.Write(content)
+	err = errors.Join(err, next.Chown(-1, group), next.Chmod(mode), next.Sync(), next.Close())
+	if err == nil {
+		err = os.Rename(next.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(next.Name()))
+	}
+	return durable.SyncDir(dir)
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+//go:embed templates
+var templateFiles embed.FS
+
+var templates = template.Must(template.New("").Option("missingkey=error").ParseFS(templateFiles, "templates/*"))
+
+// alerts is a copy of deploy/alerts.yaml, which scripts/reference writes.
+//
+//go:embed alerts.yaml
+var alerts []byte
+
+// values are the inputs of a template.
+type values map[string]any
+
+// render panics if the template does not fit its values, which no input can cause.
+func render(name string, v values) []byte {
+	var text bytes.Buffer
+	if err := templates.ExecuteTemplate(&text, name, v); err != nil {
+		panic(err)
+	}
+	return text.Bytes()
+}

@@ -1,0 +1,136 @@
+package setupcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/secretfile"
+	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/textfile"
+)
+
+// proxyMargin is by how much HAProxy's timeouts exceed the longest timeout of a route. It covers the longest wait, and the
+// cluster's decision.
+const proxyMargin = 75 * time.Second
+
+func haproxyFile(service string) string { return service + "-haproxy.cfg" }
+
+// addGateway adds the files for the service's gateways, for HAProxy, and for Prometheus to f.
+func (c *Connect) addGateway(f files, s *setup, l layout) error {
+	var health []string
+	for _, host := range c.Address {
+		if err := checkHost(host); err != nil {
+			return err
+		}
+		health = append(health, l.Address(host, healthPort))
+	}
+	block, settings, err := config.CheckBlock(c.Config)
+	if err != nil {
+		return err
+	}
+	if settings.Service != "" && settings.Service != c.Service {
+		return fmt.Errorf("%s is for the service %s, not %s; use one name in both places", c.Config, settings.Service, c.Service)
+	}
+	header, err := c.accountHeader(settings.Account)
+	if err != nil {
+		return err
+	}
+	if err := s.checkPaymentNames(settings); err != nil {
+		return err
+	}
+	text, err := readBlock(c.Config, c.Service, settings.Service == "")
+	if err != nil {
+		return err
+	}
+	f[c.Service+"/"+gatewayFile] = s.forGateway(render(gatewayFile, values{"Layout": l, "Block": text}))
+	f[c.Service+"/"+secretFile] = secretfile.Generate()
+	f[s.prometheusFile("gateways-"+c.Service+".json")] = s.targets("onced-gateway", health)
+	f[haproxyFile(c.Service)] = render("haproxy.cfg", values{
+		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address,
+		"Header": header, "Proxies": strings.Join(c.AuthProxy, " "), "GRPC": strings.HasPrefix(block.Upstream, "h2c:"),
+		"Timeout": int((block.LongestTimeout() + proxyMargin).Seconds()),
+	})
+	return nil
+}
+
+var plainHeader = regexp.MustCompile(`^[\w-]+$`)
+
+// accountHeader returns the header that the gateway believes without a check, or "" if there is none.
+func (c *Connect) accountHeader(account routes.Account) (string, error) {
+	switch trusted := !account.Single() && !account.FromCredentials(); {
+	case !trusted && len(c.AuthProxy) > 0:
+		return "", errors.New("--auth-proxy: it has an effect only with account: header:NAME")
+	case !trusted:
+		return "", nil
+	case len(c.AuthProxy) == 0:
+		return "", fmt.Errorf("any caller could choose an account by sending %s: set --auth-proxy to the address of the proxy that sets "+
+			"this header, or choose another source of the account; see docs/authorize.md", account.Header)
+	case !plainHeader.MatchString(account.Header):
+		return "", fmt.Errorf("HAProxy's file cannot name the header %q; use only letters, digits, - and _", account.Header)
+	}
+	for _, proxy := range c.AuthProxy {
+		if _, _, err := net.ParseCIDR(proxy); err != nil && net.ParseIP(proxy) == nil {
+			return "", fmt.Errorf("--auth-proxy: %.80q is not an IP address or a network", proxy)
+		}
+	}
+	return account.Header, nil
+}
+
+// checkPaymentNames returns an error if the orders of a new service would be those of another one.
+func (s *setup) checkPaymentNames(settings *routes.Settings) error {
+	for _, service := range s.foldersWith(gatewayFile) {
+		file, err := config.ReadRouteFile(s.path(service, gatewayFile))
+		if err != nil {
+			return err
+		}
+		other, err := file.Compile(nil)
+		if err != nil { // It can need a file that only its machines have. The gateways also report a shared name.
+			continue
+		}
+		for _, p := range settings.Policies {
+			same := func(o *routes.Policy) bool { return o.PaymentName() == p.PaymentName() }
+			if p.HasPays() && slices.ContainsFunc(other.Policies, same) {
+				return fmt.Errorf("%s already uses the name %q in pays, so its order 7 would block or pay this service's order 7: "+
+					"set another name in pays; if both pay the same orders, use the folder of %[1]s instead", service, p.PaymentName())
+			}
+		}
+	}
+	return nil
+}
+
+// readBlock returns the gateway block of a valid file with its comments, and adds the service's name if told to.
+func readBlock(path, service string, addName bool) (string, error) {
+	content, err := textfile.Read(path)
+	if err != nil {
+		return "", err
+	}
+	var file struct {
+		Gateway yaml.Node `yaml:"gateway"`
+	}
+	if err := yaml.Unmarshal(content, &file); err != nil {
+		return "", err
+	}
+	if file.Gateway.Kind != yaml.MappingNode { // A pipe is empty the second time.
+		return "", fmt.Errorf("--config: %s is not a regular file with a gateway block", path)
+	}
+	if addName {
+		name := []*yaml.Node{{}, {}}
+		name[0].SetString("service")
+		name[1].SetString(service)
+		file.Gateway.Content = append(name, file.Gateway.Content...)
+	}
+	var text bytes.Buffer
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	err = encoder.Encode(&file)
+	return text.String(), err
+}

@@ -1,0 +1,143 @@
+package setupcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/store"
+)
+
+// Install is the command onced install.
+type Install struct {
+	Folder string `arg:"" help:"Copy of a node's or a service's folder from the setup folder."`
+}
+
+// Help returns the details for --help.
+func (*Install) Help() string {
+	return "The command keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
+		"It always takes the cluster's ID and addresses from the folder."
+}
+
+// Run copies the folder's files to their directory, and lets the node or the gateway use them.
+func (c *Install) Run(a *cli.App) error {
+	f, err := readFolder(c.Folder)
+	if err == nil {
+		err = f.checkMachine()
+	}
+	if err != nil {
+		return cli.Refuse(err)
+	}
+	u, err := planUpdate(f)
+	if err != nil {
+		return cli.Refuse(err)
+	}
+	owner, err := f.layout.owner(f.program())
+	if err != nil {
+		return err
+	}
+	if err := u.apply(owner); err != nil {
+		return err
+	}
+	u.print(a.Stdout)
+	if f.node != "" {
+		if err := f.prepareDirs(a, owner); err != nil {
+			return err
+		}
+	}
+	return f.start(a, u)
+}
+
+// program returns the name of the user and the unit for the folder.
+func (f folder) program() string {
+	if f.node != "" {
+		return nodeProgram
+	}
+	return gatewayProgram
+}
+
+// checkMachine returns an error if this machine, or what is installed on it, does not fit the folder.
+func (f folder) checkMachine() error {
+	if err := f.layout.checkRights(); err != nil {
+		return err
+	}
+	dir := f.layout.SettingsDir()
+	if f.node == "" {
+		return f.checkService(dir)
+	}
+	settings, _ := readFile(dir + "/" + nodeFile) // planUpdate reports a file that cannot be read.
+	if err := f.checkCluster(valueOf(settings, "cluster_id")); err != nil {
+		return err
+	}
+	if host, _, _ := strings.Cut(strings.TrimSpace(string(f.files[addressFile])), ","); !isLocal(host) {
+		return fmt.Errorf("this is the folder of %s at %s, which is not an address of this machine; use this machine's folder, "+
+			"or write one with onced renew %[1]s=ADDRESS", f.node, host)
+	}
+	id := f.identity()
+	if id.ClusterID != "" && (id.ClusterID != f.clusterID || id.NodeID != f.node) {
+		return fmt.Errorf("this is the folder of %s in cluster %s, but %s belongs to %s in cluster %s; after a restore, "+
+			"the folder needs the new ID, and old data must be moved aside; see docs/production.md#restore-a-backup",
+			f.node, f.clusterID, f.setting("data_dir"), id.NodeID, id.ClusterID)
+	}
+	return nil
+}
+
+// checkService returns an error if the folder would hide the keys of the service whose files are in dir.
+func (f folder) checkService(dir string) error {
+	variables, _ := readFile(dir + "/" + serviceFile)
+	settings, _ := readFile(dir + "/" + gatewayFile)
+	if err := errors.Join(f.checkCluster(valueOf(variables, "ONCED_CLUSTER_ID")), f.checkCluster(valueOf(settings, "cluster_id"))); err != nil {
+		return err
+	}
+	if other := valueOf(variables, "# service"); other != "" && other != f.service {
+		return fmt.Errorf("%s has the files of the service %s; services that share a machine need different values of onced connect --instance", dir, other)
+	}
+	secret, err := readFile(dir + "/" + secretFile)
+	if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
+		return fmt.Errorf("the folder lacks the secret in %s/%s, so retries would not match their keys; "+
+			"use the folder that this machine was set up with, or see docs/changes.md#change-the-secret", dir, secretFile)
+	}
+	return nil
+}
+
+// checkCluster returns an error unless the folder's cluster can take the place of the machine's, which can be "".
+func (f folder) checkCluster(installed string) error {
+	if installed == "" || follows(f.clusterID, installed) {
+		return nil
+	}
+	return fmt.Errorf("this machine uses cluster %s, but the folder is for cluster %s, which is no restore of it and would run all retries again; "+
+		"use the current folder of this machine's cluster", installed, f.clusterID)
+}
+
+// setting returns a value in a node's folder, or "".
+func (f folder) setting(key string) string { return valueOf(f.files[nodeFile], key) }
+
+// identity returns the zero value if the node's data directory has none. The node itself reports a damaged one.
+func (f folder) identity() (id store.Identity) {
+	if data, err := os.ReadFile(filepath.Join(f.setting("data_dir"), "identity.json")); err == nil {
+		_ = datafile.Unseal(data, &id)
+	}
+	return id
+}
+
+// prepareDirs creates the directories that a node writes to.
+func (f folder) prepareDirs(a *cli.App, o owner) error {
+	for _, dir := range []string{f.layout.DataDir(), f.layout.BackupDir()} {
+		if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+			return err
+		}
+		if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		if err := os.Chown(dir, o.user, -1); err != nil { // Shared storage can forbid this even to root.
+			fmt.Fprintf(a.Stderr, "warning: check that the user %s can write to %s: %v\n", f.layout.Name(), dir, err)
+		}
+	}
+	return nil
+}

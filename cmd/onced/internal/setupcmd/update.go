@@ -1,0 +1,127 @@
+package setupcmd
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/onced/onced/internal/textfile"
+)
+
+// digestsFile is in the directory of settings. It has the digest of each file as the last folder had it, by which install
+// tells an edit on the machine from one in the folder. Copies of the files would keep old secrets on the disk.
+const digestsFile = ".installed"
+
+// update is what an installation changes in the directory of settings.
+type update struct {
+	dir     string
+	names   []string // of all files of the folder
+	changed files
+	kept    []string          // the files that were edited on the machine
+	digests map[string]string // the next content of digestsFile
+	moved   bool              // the cluster's ID or its addresses have changed
+	edited  bool              // other settings have changed
+}
+
+func digest(name string, content []byte) string {
+	if isSettings(name) {
+		content = withoutManagedLines(content)
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(content))
+}
+
+// planUpdate returns an error if the folder would undo an edit on the machine, such as a new route or a revoked token.
+func planUpdate(f folder) (*update, error) {
+	u := &update{dir: f.layout.SettingsDir(), changed: files{}, digests: map[string]string{}}
+	if content, err := textfile.Read(u.dir + "/" + digestsFile); err == nil {
+		_ = json.Unmarshal(content, &u.digests) // Without the digests, each difference is refused.
+	}
+	for _, name := range f.files.names() {
+		if name == addressFile {
+			continue
+		}
+		if err := u.plan(name, f.files[name]); err != nil {
+			return nil, err
+		}
+	}
+	return u, nil
+}
+
+// plan decides about one file, given its content in the folder.
+func (u *update) plan(name string, next []byte) error {
+	path := filepath.Join(u.dir, name)
+	last, offered := u.digests[name], digest(name, next)
+	u.digests[name] = offered
+	u.names = append(u.names, name)
+	current, err := readFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		u.changed[name] = next
+		return nil
+	} else if err != nil {
+		return err
+	}
+	relocated := current
+	if isSettings(name) {
+		relocated = withManagedLines(current, next)
+		u.moved = u.moved || !bytes.Equal(bytes.TrimSpace(relocated), bytes.TrimSpace(current))
+	}
+	switch present := digest(name, current); {
+	case present == offered:
+	case present == last:
+		u.edited = u.edited || isSettings(name)
+	case offered == last:
+		u.kept = append(u.kept, name)
+		next = relocated
+	default:
+		return fmt.Errorf("%s was edited or written on this machine, and the folder has other changes of it; "+
+			"add this machine's changes to the folder's %s, copy that file over this one, and run the command again", path, name)
+	}
+	if !bytes.Equal(next, current) {
+		u.changed[name] = next
+	}
+	return nil
+}
+
+// apply lets only root write the files, and only the group of o read their secrets.
+func (u *update) apply(o owner) error {
+	if !exists(u.dir) {
+		if err := errors.Join(os.MkdirAll(u.dir, 0o755), os.Chmod(u.dir, 0o755)); err != nil { // Chmod overrides the umask.
+			return err
+		}
+	}
+	for _, name := range u.names {
+		path, mode := filepath.Join(u.dir, name), fs.FileMode(0o640)
+		if name == "ca.crt" { // The service's own user needs it.
+			mode = 0o644
+		}
+		var err error
+		if content, ok := u.changed[name]; ok {
+			err = writeFile(path, content, mode, o.group)
+		} else { // An operator may have copied the file there.
+			err = errors.Join(os.Chown(path, -1, o.group), os.Chmod(path, mode))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	digests, _ := json.Marshal(u.digests) // It has only strings.
+	return writeFile(u.dir+"/"+digestsFile, digests, 0o600, -1)
+}
+
+func (u *update) print(w io.Writer) {
+	if len(u.changed) == 0 {
+		fmt.Fprintf(w, "%s is up to date.\n", u.dir)
+	} else {
+		fmt.Fprintf(w, "Installed in %s: %s.\n", u.dir, strings.Join(u.changed.names(), ", "))
+	}
+	if len(u.kept) > 0 {
+		fmt.Fprintf(w, "Kept this machine's edits of %s. Copy them to the setup folder too, or a new machine will lack them.\n", strings.Join(u.kept, ", "))
+	}
+}
