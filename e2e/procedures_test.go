@@ -29,12 +29,12 @@ func procedureBlocks(t *testing.T, page, heading string, want int) (blocks []str
 	return blocks
 }
 
-// TestReplaceToken replaces the token of the production checklist, and retries a job that has no account.
+// TestReplaceToken replaces the token of a cluster that was set up by hand, and retries a job that has no account.
 func TestReplaceToken(t *testing.T) {
 	t.Parallel()
 	var secrets []string
 	var lines string
-	for _, match := range regexp.MustCompile(`onced (token new .*) >`).FindAllStringSubmatch(recipe(t, "docs/production.md"), -1) {
+	for _, match := range regexp.MustCompile(`onced (token new .*) >`).FindAllStringSubmatch(recipe(t, "docs/cluster.md"), -1) {
 		secret, line, _ := strings.Cut(run(t, strings.Fields(match[1])...).want(t, 0, "does not limit").text, "\n")
 		secrets, lines = append(secrets, secret), lines+line
 	}
@@ -59,13 +59,13 @@ func TestReplaceToken(t *testing.T) {
 	pay(secrets[1])
 
 	create := procedureBlocks(t, "docs/security.md", "Replace a token", 1)[0]
-	token, notes, _ := strings.Cut(c.asRoot(strings.Fields(create)[1:]...).want(t, 0, "Default tenant: shop.").text, "\n")
+	token, notes, _ := strings.Cut(c.asRoot(strings.Fields(create)[1:]...).want(t, 0, "Default tenant: payments.").text, "\n")
 	if strings.Contains(notes, "warning") {
 		t.Errorf("the documented replacement prints %s", notes)
 	}
 	pay(token)
-	c.asRoot("token", "list").want(t, 0, "DEFAULT TENANT\n", " shop\n")
-	c.asRoot("token", "create", "--name", "careless", "--role", "gateway").want(t, 0, "Default tenant: default.", "warning: ", `has "shop"`)
+	c.asRoot("token", "list").want(t, 0, "DEFAULT TENANT\n", " payments\n")
+	c.asRoot("token", "create", "--name", "careless", "--role", "gateway").want(t, 0, "Default tenant: default.", "warning: ", `has "payments"`)
 }
 
 // TestSellWithoutMajority sells 100 times while two nodes are down, at a node's gateway and a standalone one. Then every

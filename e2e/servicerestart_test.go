@@ -126,7 +126,7 @@ func TestRestartGunicorn(t *testing.T) {
 		app.Close() // releases the lock
 		wantExit(t, p, 0, "")
 	}
-	steps := regexp.MustCompile(`sudo systemctl (.*)`).FindAllStringSubmatch(recipe(t, "docs/production.md"), -1)
+	steps := regexp.MustCompile(`(?m)^sudo systemctl (.*)`).FindAllStringSubmatch(recipe(t, "docs/production.md"), -1)
 	for i, step := range steps {
 		switch step[1] {
 		case "stop onced-gateway":
