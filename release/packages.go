@@ -34,6 +34,14 @@ func (r *release) writePackages(b binary) error {
 	install := func(source, destination string, mode fs.FileMode) *files.Content {
 		return &files.Content{Source: source, Destination: destination, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: r.time}}
 	}
+	nodeTemplate, err := r.writeTemplate("onced")
+	if err != nil {
+		return err
+	}
+	gatewayTemplate, err := r.writeTemplate("onced-gateway")
+	if err != nil {
+		return err
+	}
 	for _, format := range packageFormats {
 		info := &nfpm.Info{
 			Name: "onced", Version: string(r.version), Arch: b.arch, MTime: r.time, DisableGlobbing: true,
@@ -47,6 +55,8 @@ func (r *release) writePackages(b binary) error {
 			install(licenses, "/usr/share/doc/onced/copyright", 0o644),
 			install(r.source+"/deploy/onced.service", "/usr/lib/systemd/system/onced.service", 0o644),
 			install(r.source+"/deploy/onced-gateway.service", "/usr/lib/systemd/system/onced-gateway.service", 0o644),
+			install(nodeTemplate, "/usr/lib/systemd/system/onced@.service", 0o644),
+			install(gatewayTemplate, "/usr/lib/systemd/system/onced-gateway@.service", 0o644),
 		}
 		info.Scripts = nfpm.Scripts{
 			PostInstall: r.source + "/release/hooks/postinstall",

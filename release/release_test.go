@@ -1,6 +1,11 @@
 package main
 
-import "testing"
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
 
 // The tests of the finished files are in e2e/install.
 
@@ -41,5 +46,38 @@ func TestJavaTools(t *testing.T) {
 	r.findJavaTools(t.Context())
 	if err := r.writeJar(t.Context()); err != nil {
 		t.Errorf("without Maven, the release must go on: %v", err)
+	}
+}
+
+// TestInstanceTemplate lists all settings that name onced, so that an instance cannot share a new path by accident.
+func TestInstanceTemplate(t *testing.T) {
+	for service, want := range map[string][]string{
+		"onced": {
+			"Description=onced node %i",
+			"User=onced-%i",
+			"ExecStart=/usr/bin/onced serve --config /etc/onced-%i/onced.yaml",
+			"EnvironmentFile=-/etc/onced-%i/onced.env",
+			"ReadWritePaths=-/var/backups/onced-%i",
+			"StateDirectory=onced-%i",
+		},
+		"onced-gateway": {
+			"Description=onced gateway %i",
+			"After=network-online.target onced.service onced@%i.service",
+			"User=onced-gateway-%i",
+			"ExecStart=/usr/bin/onced gateway --config /etc/onced-%i/gateway.yaml",
+			"EnvironmentFile=-/etc/onced-%i/gateway.env",
+			"StateDirectory=onced-gateway-%i",
+		},
+	} {
+		unit, err := os.ReadFile("../deploy/" + service + ".service")
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := slices.DeleteFunc(strings.Split(instanceTemplate(string(unit)), "\n"), func(line string) bool {
+			return strings.HasPrefix(line, "#") || !strings.Contains(line, "onced")
+		})
+		if !slices.Equal(got, want) {
+			t.Errorf("%s:\ngot  %q\nwant %q", service, got, want)
+		}
 	}
 }

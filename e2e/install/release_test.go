@@ -43,6 +43,12 @@ func TestRelease(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) { host(t, t.TempDir()).expect(c.want, "cp %q/* .\n%s", dist, c.script) })
 	}
+	t.Run("templates", func(t *testing.T) {
+		dir := t.TempDir()
+		host(t, dir).run("dpkg-deb --extract %q/*.deb .", dist)
+		verifyUnits(t, dir+"/usr/lib/systemd/system", "onced@.service", "onced-gateway@.service")
+		host(t, dist).expect(".../onced-gateway@.service\n.../onced@.service...", "rpm -qpl *.rpm")
+	})
 	t.Run("image is like the Dockerfile", func(t *testing.T) {
 		h, released, built := host(t, repository), "onced:"+version+"-"+arch, uniqueName("image")
 		t.Cleanup(func() { h.run("docker rmi --force %s %s", released, built) })
