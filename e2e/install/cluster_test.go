@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/provider"
@@ -12,7 +11,7 @@ import (
 
 const (
 	nodeURLs  = "http://n1:8480,http://n2:8480,http://n3:8480"
-	nodeFiles = "/etc/onced/{secret,tokens,tls.crt,tls.key} /root/env"
+	nodeFiles = "/etc/onced/{secret,tokens} /root/env"
 
 	nodeSettings = `
 data_dir: /var/lib/onced
@@ -33,8 +32,8 @@ gateway:
 `
 )
 
-// cluster has three nodes and two gateways, each on its own machine. The first gateway's machine also runs the payment
-// provider.
+// cluster is set up by hand, without onced init. It has three nodes and two gateways, each on its own machine. The first
+// gateway's machine also runs the payment provider.
 type cluster struct {
 	*site
 	nodes, gateways []machine
@@ -54,9 +53,7 @@ func (s *site) installCluster() *cluster {
 	first.await("systemctl is-failed onced || ! systemctl start onced")
 	first.expect("0", "ls -A /var/lib/onced; systemctl show --value --property NRestarts onced")
 
-	// This cluster does not use TLS, but the documented commands set the owners and modes of its files.
-	first.run(`touch /etc/onced/{tls.crt,tls.key,ca.crt}
-		onced secret /etc/onced/secret
+	first.run(`onced secret /etc/onced/secret
 		onced secret /etc/onced/gateway-secret
 		onced token new --tenant ops --role operator,admin,backup >operator
 		onced token new --tenant edge --role gateway >gateway
@@ -68,18 +65,23 @@ func (s *site) installCluster() *cluster {
 	}
 	for _, m := range c.nodes {
 		m.write("/etc/onced/onced.yaml", nodeSettings+"peers: n1=n1:8481,n2=n2:8481,n3=n3:8481")
-		m.run("%s", s.documented("Start a node"))
+		m.start("onced", "onced.yaml secret tokens")
 	}
 	c.awaitHealthy()
 	c.gateways[0].run("systemd-run onced provider --addr 0.0.0.0:3000")
 	c.gateways[0].await(": </dev/tcp/127.0.0.1/3000")
 	for _, m := range c.gateways {
-		first.copyTo(m, "/etc/onced/{gateway-secret,gateway-token,ca.crt}")
+		first.copyTo(m, "/etc/onced/{gateway-secret,gateway-token}")
 		m.write("/etc/onced/gateway.yaml", gatewaySettings+"nodes: "+nodeURLs)
-		m.run("%s", s.documented("Start a gateway"))
+		m.start("onced-gateway", "gateway.yaml gateway-secret gateway-token")
 		m.awaitGateway()
 	}
 	return c
+}
+
+// start lets a service read its files in /etc/onced, and starts it.
+func (m machine) start(service, files string) {
+	m.run("cd /etc/onced; chown root:%s %s; chmod 640 %[2]s; systemctl enable --now %[1]s", service, files)
 }
 
 func (c *cluster) awaitHealthy() { c.nodes[0].await("onced status --ready && onced status") }
@@ -93,7 +95,7 @@ func (c *cluster) upgrade(load *load) {
 	}
 	c.t.Logf("before the upgrade:\n%s", c.nodes[0].run("onced upgrade check --wait 2m"))
 	for _, m := range c.nodes {
-		m.run("%s", c.documented("Upgrade the package"))
+		m.run("onced upgrade check --wait 2m; systemctl restart onced")
 		load.awaitCharges("upgraded " + m.name)
 	}
 	c.nodes[0].await("onced upgrade check --output json | jq -e '.remaining == [] and .feature_level == %d'", fsm.Version)
@@ -148,29 +150,4 @@ func (c *cluster) checkCharges(load *load) {
 		c.t.Fatal(result)
 	}
 	c.t.Log("counted package:", result)
-}
-
-// restore restores a backup on a new machine, compares all records, and points the first gateway to that machine.
-func (c *cluster) restore(load *load) {
-	const backup = "/var/backups/onced/onced-2026-12-17"
-	m := c.boot("elsewhere")
-	m.run("dpkg --install /dist/1.2.0/*.deb")
-	c.nodes[0].run("onced backup %s; onced export original", backup)
-	c.nodes[0].copyTo(m, strings.Join([]string{nodeFiles, backup, "/root/original"}, " "))
-	for _, node := range c.nodes {
-		node.run("systemctl stop onced")
-	}
-
-	m.run("%s", c.documented("Restore a backup"))
-	m.write("/etc/onced/onced.yaml", nodeSettings+"node_id: n1\ncluster_advertise: elsewhere:8481")
-	m.run("echo ONCED_NODES=http://elsewhere:8480 >>env\n%s", c.documented("Start a node"))
-	m.await("onced status --ready")
-	// The last line also has the routes, to which the restore adds a gap.
-	m.run("onced export restored; for f in original restored; do jq -c 'del(.route_settings)' $f >$f.records; done; cmp *.records")
-	m.expect(fmt.Sprint(load.sent.Load()), `grep -c '"order-' restored`)
-	c.t.Logf("restored a backup: all %s records are equal", m.run("wc -l <restored"))
-
-	c.gateways[0].write("/etc/onced/gateway.yaml", gatewaySettings+"nodes: http://elsewhere:8480")
-	c.gateways[0].run("systemctl restart onced-gateway")
-	c.gateways[0].awaitGateway()
 }

@@ -29,8 +29,6 @@ func TestInstall(t *testing.T) {
 	c.replace(c.nodes[2], load)
 	load.stop()
 	c.checkCharges(load)
-	c.restore(load)
-	c.checkCharges(load)
 
 	// The tests in e2e/packaging and TestPayouts in e2e/frameworks run these commands.
 	elsewhere := []string{

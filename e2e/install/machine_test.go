@@ -21,12 +21,13 @@ type site struct {
 	used             map[string]bool   // the headings whose commands have run
 }
 
-func newSite(t *testing.T) *site {
+// newSite builds the releases and the image. The options are those of docker network create.
+func newSite(t *testing.T, options ...string) *site {
 	repository := commitCopy(t)
 	buildRelease(t, repository, "1.1.0")
 	s := &site{
 		t: t, host: host(t, buildRelease(t, repository, "1.2.0")), repository: repository, dist: repository + "/dist",
-		image: uniqueName("debian"), network: uniqueName("network"), commands: map[string]string{}, used: map[string]bool{},
+		image: os.Getenv("ONCED_INSTALL_IMAGE"), network: uniqueName("network"), commands: map[string]string{}, used: map[string]bool{},
 	}
 	block := regexp.MustCompile("(?s)```sh\n(.*?)```")
 	for section := range strings.SplitSeq(host(t, repository).run("cat docs/install.md"), "\n##") {
@@ -36,14 +37,25 @@ func newSite(t *testing.T) *site {
 		}
 	}
 
-	t.Log("installing Debian")
-	t.Cleanup(func() { s.host.try("docker rmi " + s.image + " && docker network rm " + s.network) })
-	host(t, t.TempDir()).run(`. /etc/os-release
-		mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' "Codename: $VERSION_CODENAME" | sed -n 1p)
-		unshare --mount debootstrap --variant=minbase --include=systemd,dbus,sudo,jq,rpm "$VERSION_CODENAME" debian "${mirror:?run apt-get update}"
-		tar -c -C debian --exclude '*.deb' . | docker import - %s
-		docker network create --internal %s`, s.image, s.network)
+	s.host.run("docker network create --internal %s %s", strings.Join(options, " "), s.network)
+	t.Cleanup(func() { s.host.try("docker network rm " + s.network) })
+	if s.image == "" {
+		s.installDebian()
+	}
 	return s
+}
+
+// installDebian builds the image of the machines.
+func (s *site) installDebian() {
+	const packages = "systemd,dbus,sudo,jq,rpm,curl,openssl,openssh-server,haproxy,prometheus,python3-redis"
+	s.t.Log("installing Debian")
+	s.image = uniqueName("debian")
+	s.t.Cleanup(func() { s.host.try("docker rmi " + s.image) })
+	host(s.t, s.t.TempDir()).run(`. /etc/os-release
+		mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' "Codename: $VERSION_CODENAME" | sed -n 1p)
+		unshare --mount debootstrap --variant=minbase --include=%s "$VERSION_CODENAME" debian "${mirror:?run apt-get update}"
+		rm debian/etc/systemd/system/multi-user.target.wants/{haproxy,prometheus}.service
+		tar -c -C debian --exclude '*.deb' . | docker import - %s`, packages, s.image)
 }
 
 // documented returns the commands under a heading of docs/install.md.
@@ -71,8 +83,8 @@ type machine struct {
 	container, ip string
 }
 
-// boot starts a machine whose home directory contains the files of release 1.2.0.
-func (s *site) boot(name string) machine {
+// boot starts a machine whose home directory contains the files of release 1.2.0. The options are those of docker run.
+func (s *site) boot(name string, options ...string) machine {
 	m := machine{container: uniqueName(name)}
 	m.shell = shell{s.t, name, []string{"docker", "exec", "--workdir", "/root", "--env", "BASH_ENV=/root/env", m.container}}
 	s.t.Cleanup(func() {
@@ -85,9 +97,9 @@ func (s *site) boot(name string) machine {
 	// systemd needs to mount file systems and to manage the container's own control group. In a privileged container,
 	// it would also change the host's devices and kernel settings.
 	s.host.run(`docker run --detach --name %s --hostname %s --network-alias %[2]s --network %s --volume %q:/dist:ro \
-		--cap-add SYS_ADMIN --security-opt apparmor=unconfined --cgroupns private --tmpfs /run --env container=docker %s \
+		--cap-add SYS_ADMIN --security-opt apparmor=unconfined --cgroupns private --tmpfs /run --env container=docker %s %s \
 		sh -c 'umount -R /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec /lib/systemd/systemd'`,
-		m.container, name, s.network, s.dist, s.image)
+		m.container, name, s.network, s.dist, strings.Join(options, " "), s.image)
 	m.ip = s.address(m.container)
 	m.await("systemctl is-active multi-user.target")
 	m.run("ln -s /dist/1.2.0/* .; ! command -v go onced")

@@ -44,10 +44,15 @@ type shell struct {
 
 func host(t *testing.T, dir string) shell { return shell{t, "host", []string{"env", "--chdir", dir}} }
 
-// try returns the standard output of the script.
-func (s shell) try(script string) (string, error) {
+func (s shell) command(script string) *exec.Cmd {
 	cmd := exec.Command(s.prefix[0], s.prefix[1:]...)
 	cmd.Args = append(cmd.Args, "bash", "-euo", "pipefail", "-c", script)
+	return cmd
+}
+
+// try returns the standard output of the script.
+func (s shell) try(script string) (string, error) {
+	cmd := s.command(script)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

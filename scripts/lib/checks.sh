@@ -364,8 +364,8 @@ check_systemd() {
 	go_test -count=1 -run '^TestUnits$' ./e2e/install
 }
 
-# install_test NAME runs a test of a release.
-install_test() { ONCED_INSTALL_TEST=1 go_test -count=1 -v -timeout 30m -run "^$1\$" ./e2e/install; }
+# install_test PATTERN runs tests of a release.
+install_test() { ONCED_INSTALL_TEST=1 go_test -count=1 -v -timeout 45m -run "^($1)\$" ./e2e/install; }
 
 check_release() {
 	(cd release && go vet . && go_test .) || return
@@ -380,7 +380,7 @@ check_install() {
 	need_root 'to create a Debian system in a temporary directory'
 	need npm npm
 	need_debian debootstrap python3-venv
-	install_test TestInstall && summarize_counts
+	install_test 'TestInstall|TestProduction' && summarize_counts
 }
 
 check_demo() { "$ONCED_BINARY" demo --keys 1000 --repeats 500 --concurrency 32 --kill; }
