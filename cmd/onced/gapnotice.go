@@ -43,6 +43,6 @@ onced import; see docs/changes.md#import-the-missing-keys.
 Guards do not know the missing keys either, so a new key can pay their orders
 again, unless the route has pays with proof;
 see docs/guards.md#what-a-guard-cannot-know.
-Named operations that were open wait for onced keys resume; see docs/backup.md.
+Named operations that were open wait for onced keys resume; see docs/production.md.
 `)
 }

@@ -35,39 +35,45 @@ func TestOperationsGuide(t *testing.T) {
 	g.recover()
 	g.moveNode()
 	g.changeRoute()
-	g.command(sampleRequest) // TestProductionChecklist runs it.
-	for _, step := range []string{"stop", "restart", "start"} {
-		g.command("sudo systemctl " + step) // TestRestartGunicorn in e2e takes these steps.
+	g.run(1, "onced token new --tenant default --role metrics", "sha256:")
+	for _, command := range []string{"onced init", "onced renew n2", "onced renew --days", "onced connect"} {
+		g.command(command) // Package setupcmd and setup_linux_test.go test these.
 	}
 	g.checkCoverage()
 }
 
-// setUp starts a gateway that also has a route with a lookup by key, and that follows the cluster through a restore.
+// setUp starts a gateway that has a route with a lookup by key, and that follows the cluster through a restore.
 func (g *guide) setUp() {
 	g.setUpNodes()
 	service := newUpstream(g.t)
 	close(service.release)
-	g.gatewaySettings = strings.NewReplacer("http://127.0.0.1:3000", service.URL, "cluster_id:", "# cluster_id:").Replace(g.settings("nodes:")) +
-		"    - match: POST /charge\n      lookup: GET /charges/{key}\n"
+	g.gatewaySettings = strings.Replace(g.settings("nodes:"), "cluster_id:", "# cluster_id:", 1) + `gateway:
+  service: payments
+  upstream: ` + service.URL + `
+  account: header:X-Account
+  routes:
+    - match: POST /charge
+      lookup: GET /charges/{key}
+`
 	g.write(1, "/etc/onced/gateway.yaml", g.gatewaySettings)
-	g.gateway = g.start(1, "onced gateway --config").gateway
+	g.gatewayProcess = g.start(1, serveGateway)
+	g.gateway = g.gatewayProcess.gateway
 	g.charge("false")
 }
 
-// setUpNodes creates the secrets, the certificate, and the tokens as the checklist does, and starts the nodes.
+// setUpNodes sets up the nodes by hand, as docs/cluster.md says. They share a self-signed certificate, like those of many existing clusters.
 func (g *guide) setUpNodes() {
 	for _, prefix := range []string{"umask", "onced secret secret", "onced secret gateway-secret", "openssl req", "cp tls.crt",
-		"onced token new --tenant ops", "onced token new --tenant shop", "tail ", "head "} {
+		"onced token new --tenant default --role operator", "onced token new --tenant payments", "tail ", "head "} {
 		g.run(1, prefix, "")
 	}
 	g.token, _, _ = strings.Cut(readFile(g.t, g.dir+"/alice.txt"), "\n")
-	g.exports = g.command("export ONCED_NODES") + "\n" + g.command("export ONCED_CA=$PWD")
+	g.exports = "export ONCED_NODES=https://10.0.0.1:8480,https://10.0.0.2:8480,https://10.0.0.3:8480 ONCED_CA=ca.crt ONCED_TOKEN=" + g.token
 	for machine := 1; machine <= 3; machine++ {
 		g.serve(machine, serveNode)
 	}
 	g.waitFor("onced status --ready && onced status")
 	g.clusterID = hexID.FindString(g.run(1, "onced status", "healthy"))
-	g.serviceExports = hexID.ReplaceAllString(g.command("export ONCED_CA=/etc")+"\n"+g.command("export ONCED_CLUSTER_ID"), g.clusterID)
 }
 
 func (g *guide) inspect() {
@@ -114,11 +120,8 @@ func (g *guide) settleStep() {
 	s.stopNamed("order-45")
 	g.run(1, "onced keys resume --tenant acme", "resuming", "order-43", "order-44")
 	g.run(1, "onced keys resume --all-tenants --reason 'the fix", "order-45", "--reason", "--yes --reason")
-	s.stopNamed("order-46")
-	g.run(1, "onced keys resume --all-tenants --reason 'restored", "order-46", "--reason", "--yes --reason")
 	s.complete(s.startNamed("order-44"))
 	s.complete(s.startNamed("order-45"))
-	s.complete(s.startNamed("order-46"))
 }
 
 // settleRedisKey starts an operation at the Redis port, and settles it after its lease has expired.
@@ -204,14 +207,24 @@ type guide struct {
 
 	token           string // of the operator
 	exports         string // runs before each command
-	serviceExports  string // runs after exports for a service
 	gatewaySettings string
 	clusterID       string
 	nodes           map[int]*process
 	gateway         string // URL
+	gatewayProcess  *process
 }
 
-const serveNode = "onced serve --config /etc/onced/onced.yaml"
+const (
+	serveNode    = "onced serve --config /etc/onced/onced.yaml"
+	serveGateway = "onced gateway --config /etc/onced/gateway.yaml"
+)
+
+// ownCommands are those that the manual leaves to an operator who sets up a cluster by hand.
+var ownCommands = []string{
+	serveNode, serveGateway, "onced verify --config /etc/onced/gateway.yaml", "cp tls.crt ca.crt",
+	"openssl req -x509 -newkey rsa:2048 -nodes -days 730 -subj /CN=onced -keyout tls.key -out tls.crt " +
+		"-addext subjectAltName=IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3",
+}
 
 var (
 	hexID        = regexp.MustCompile(`[0-9a-f]{32}`)
@@ -232,6 +245,7 @@ func newGuide(t *testing.T) *guide {
 	for _, m := range regexp.MustCompile("`((?:onced|curl)\\s[^`]+)`").FindAllStringSubmatch(g.pages, -1) {
 		g.commands = append(g.commands, cli.OneLine(m[1]))
 	}
+	g.commands = append(g.commands, ownCommands...)
 	slices.Sort(g.commands)
 	return g
 }
@@ -318,7 +332,7 @@ func (g *guide) serve(machine int, prefix string, args ...string) *process {
 		settings = regexp.MustCompile(`peers:.*\n`).ReplaceAllString(settings, g.settings("node_id: n4"))
 	}
 	if g.clusterID != "" {
-		settings += hexID.ReplaceAllString(g.settings("cluster_id:"), g.clusterID)
+		settings += "cluster_id: " + g.clusterID + "\n"
 	}
 	g.write(machine, "/etc/onced/onced.yaml", settings)
 	g.nodes[machine] = g.start(machine, prefix, args...)
@@ -343,7 +357,7 @@ func (g *guide) rebuildFrom(first int) {
 	if out, err := g.shell(1, "onced members list"); err == nil || !strings.Contains(out, "cannot tell which cluster to use") {
 		g.t.Errorf("one of three addresses must not be enough, but got the error %v:\n%s", err, out)
 	}
-	g.run(1, "onced keys list --cluster-id", "order-42", "NEW_ID", g.clusterID)
+	g.waitFor("onced keys list --all-tenants --cluster-id " + g.clusterID + " | grep order-42")
 	for _, machine := range []int{first%3 + 1, (first+1)%3 + 1} {
 		waitReady(g.t, g.serve(machine, serveNode, "--replace", fmt.Sprint("n", machine)).api)
 	}

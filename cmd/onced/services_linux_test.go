@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -81,34 +80,5 @@ func TestLookupStaysInItsService(t *testing.T) {
 	refund(a, "first", `"outcome_unknown"`)
 	if refunds.Load() != 1 || requests.Load() != 0 {
 		t.Errorf("got %d refunds, and %d requests at the other service", refunds.Load(), requests.Load())
-	}
-}
-
-// TestTwoClustersOnThreeMachines follows the checklist twice, the second time with the settings in docs/cluster.md.
-func TestTwoClustersOnThreeMachines(t *testing.T) {
-	t.Parallel()
-	a, b := newGuide(t), newGuide(t)
-	b.network = a.network
-	a.setUpNodes()
-	for _, prefix := range []string{"onced secret secret", "onced token new --tenant ops", "onced token new --tenant shop", "tail "} {
-		b.run(1, prefix, "")
-	}
-	settings := b.settings("data_dir:")
-	for line := range strings.Lines(b.settings("cluster_addr: 0.0.0.0:8491")) {
-		name, _, _ := strings.Cut(line, ":")
-		settings = regexp.MustCompile(`(?m)^`+name+`:.*\n`).ReplaceAllString(settings, line)
-	}
-	for machine := 1; machine <= 3; machine++ {
-		b.write(machine, "/etc/onced/onced.yaml", settings)
-		b.nodes[machine] = b.start(machine, serveNode)
-	}
-	b.token, _, _ = strings.Cut(readFile(t, b.dir+"/alice.txt"), "\n")
-	b.exports = strings.ReplaceAll(b.command("export ONCED_NODES"), ":8480", ":8490") + " ONCED_TOKEN=" + b.token
-	b.waitFor("onced status --ready && onced status")
-	for _, g := range []*guide{a, b} { // The same key is new in both.
-		(&operator{node: g.nodes[1], token: g.token}).leaveUnknown(t, "acme", "", "POST /charge", 1)
-	}
-	if out, err := b.shell(1, "ONCED_TOKEN="+a.token+" onced keys list --all-tenants"); err == nil {
-		t.Errorf("the token of the other cluster works: %s", out)
 	}
 }

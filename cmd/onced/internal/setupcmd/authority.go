@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/onced/onced/internal/certificate"
@@ -69,7 +68,7 @@ func (a authority) issue(f files, n node, days int) error {
 	if template.NotAfter.After(a.Leaf.NotAfter) {
 		return fmt.Errorf("--days: the authority expires earlier, on %s", a.Leaf.NotAfter.Format(time.DateOnly))
 	}
-	for _, name := range slices.Concat(n.hosts, commonNames) {
+	for _, name := range append([]string{n.host}, commonNames...) {
 		if ip := net.ParseIP(name); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
 		} else {

@@ -19,7 +19,7 @@ import (
 
 // Init is the command onced init.
 type Init struct {
-	Address []string `arg:"" sep:"none" help:"IP address or host name of each node's machine, beginning with this one. Other names for its certificate can follow after commas."`
+	Address []string `arg:"" sep:"none" help:"IP address or host name of each node's machine, beginning with this one."`
 
 	Service           string `env:"-" placeholder:"NAME" help:"Create the API token of the first service, so that connecting it does not change the nodes."`
 	Encrypt           bool   `help:"Encrypt the data directories and the backups."`
@@ -82,9 +82,6 @@ func (c *Init) newSetup() (*setup, error) {
 			return nil, errors.New("--certificates-only: it writes no settings, so leave out the flags for them")
 		}
 		return s, nil
-	}
-	if len(s.nodes) == 1 && len(s.nodes[0].hosts) > 2 {
-		return nil, errors.New("commas separate the names of one machine; put spaces between the addresses of different machines")
 	}
 	if len(s.nodes)%2 == 0 {
 		return nil, fmt.Errorf("%d nodes survive no more failures than %d; name one, three, or five machines", len(s.nodes), len(s.nodes)-1)

@@ -21,7 +21,7 @@ type Install struct {
 
 // Help returns the details for --help.
 func (*Install) Help() string {
-	return "The command keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
+	return "The command copies the settings, and the files that they name. It keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
 		"It always takes the cluster's ID and addresses from the folder."
 }
 
@@ -75,7 +75,7 @@ func (f folder) checkMachine() error {
 	if err := f.checkCluster(valueOf(settings, "cluster_id")); err != nil {
 		return err
 	}
-	if host, _, _ := strings.Cut(strings.TrimSpace(string(f.files[addressFile])), ","); !isLocal(host) {
+	if host := strings.TrimSpace(string(f.files[addressFile])); !isLocal(host) {
 		return fmt.Errorf("this is the folder of %s at %s, which is not an address of this machine; use this machine's folder, "+
 			"or write one with onced renew %[1]s=ADDRESS", f.node, host)
 	}
@@ -90,6 +90,9 @@ func (f folder) checkMachine() error {
 
 // checkService returns an error if the folder would hide the keys of the service whose files are in dir.
 func (f folder) checkService(dir string) error {
+	if id := valueOf(f.files[gatewayFile], "cluster_id"); f.files[gatewayFile] != nil && id != f.clusterID {
+		return fmt.Errorf("%s and %s in the folder name different clusters; delete this copy, and copy the folder again", gatewayFile, serviceFile)
+	}
 	variables, _ := readFile(dir + "/" + serviceFile)
 	settings, _ := readFile(dir + "/" + gatewayFile)
 	if err := errors.Join(f.checkCluster(valueOf(variables, "ONCED_CLUSTER_ID")), f.checkCluster(valueOf(settings, "cluster_id"))); err != nil {

@@ -19,7 +19,7 @@ const instead = "A new cluster would run all retries again: to replace a machine
 
 // checkNewCluster returns an error unless this is the first node's machine, and nothing hints at an earlier cluster.
 func (s *setup) checkNewCluster() error {
-	l, first := s.layout, s.nodes[0].hosts[0]
+	l, first := s.layout, s.nodes[0].host
 	if err := l.checkRights(); err != nil {
 		return err
 	}

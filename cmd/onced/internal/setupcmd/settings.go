@@ -22,9 +22,9 @@ func isSettings(path string) bool {
 	return slices.Contains([]string{nodeFile, gatewayFile, serviceFile, "env"}, filepath.Base(path))
 }
 
-// lineOf matches the line of a key, with the items of a list that follow it.
+// lineOf matches the line of a key, with the further lines of its value and the comments between them.
 func lineOf(key string) *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^` + key + ` *[:=].*(\n *- .*)*\n?`)
+	return regexp.MustCompile(`(?m)^` + key + ` *[:=].*((\n *#.*)*\n( +[^ #\n]|- |\]).*)*\n?`)
 }
 
 // withLine returns text with another line for a key.

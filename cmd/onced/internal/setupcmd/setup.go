@@ -31,8 +31,8 @@ type setup struct {
 
 // node is a machine of the cluster.
 type node struct {
-	Name  string
-	hosts []string // its address, and then the other names for its certificate
+	Name string
+	host string
 }
 
 var (
@@ -43,26 +43,23 @@ var (
 func checkHost(host string) error {
 	ip := net.ParseIP(host)
 	if ip.IsUnspecified() || (ip == nil && !hostName.MatchString(host)) {
-		return fmt.Errorf("%.80q is not the IP address or the host name of a machine; leave out any scheme and port", host)
+		return fmt.Errorf("%.80q is not the IP address or the host name of one machine; separate machines by spaces, and leave out scheme and port", host)
 	}
 	return nil
 }
 
-// setNode adds a node, or changes its address. Commas separate the address from other names of the same machine.
-func (s *setup) setNode(name, address string) error {
-	hosts := strings.Split(strings.TrimSpace(address), ",")
-	for _, host := range hosts {
-		if err := checkHost(host); err != nil {
-			return err
-		}
+// setNode adds a node, or changes its address.
+func (s *setup) setNode(name, host string) error {
+	if err := checkHost(host); err != nil {
+		return err
 	}
 	s.nodes = slices.DeleteFunc(s.nodes, func(n node) bool { return n.Name == name })
 	for _, other := range s.nodes {
-		if strings.EqualFold(other.hosts[0], hosts[0]) {
-			return fmt.Errorf("%s and %s both have the address %s; each node needs its own machine", other.Name, name, hosts[0])
+		if strings.EqualFold(other.host, host) {
+			return fmt.Errorf("%s and %s both have the address %s; each node needs its own machine", other.Name, name, host)
 		}
 	}
-	s.nodes = append(s.nodes, node{name, hosts})
+	s.nodes = append(s.nodes, node{name, host})
 	slices.SortFunc(s.nodes, func(a, b node) int { return cmp.Compare(a.Name, b.Name) })
 	return nil
 }
@@ -112,7 +109,7 @@ func (s *setup) foldersWith(file string) (names []string) {
 // addresses returns the addresses of a port of all nodes.
 func (s *setup) addresses(port int) (all []string) {
 	for _, n := range s.nodes {
-		all = append(all, s.layout.Address(n.hosts[0], port))
+		all = append(all, s.layout.Address(n.host, port))
 	}
 	return all
 }
@@ -171,7 +168,7 @@ func (s *setup) addNodes(f files, ca authority, days int) error {
 		if err := ca.issue(f, n, days); err != nil {
 			return err
 		}
-		f[n.Name+"/"+addressFile] = []byte(strings.Join(n.hosts, ",") + "\n")
+		f[n.Name+"/"+addressFile] = []byte(n.host + "\n")
 	}
 	if s.clusterID == "" {
 		return nil
@@ -189,7 +186,7 @@ func (s *setup) addNodes(f files, ca authority, days int) error {
 // folders describes for people where the nodes' folders go.
 func (s *setup) folders() (text string) {
 	for _, n := range s.nodes {
-		text += fmt.Sprintf("  %s  to %s\n", s.path(n.Name), n.hosts[0])
+		text += fmt.Sprintf("  %s  to %s\n", s.path(n.Name), n.host)
 	}
 	return text
 }

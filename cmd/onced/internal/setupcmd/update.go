@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/onced/onced/internal/textfile"
@@ -22,7 +23,7 @@ const digestsFile = ".installed"
 // update is what an installation changes in the directory of settings.
 type update struct {
 	dir     string
-	names   []string // of all files of the folder
+	names   []string // of the folder's files that belong in dir
 	changed files
 	kept    []string          // the files that were edited on the machine
 	digests map[string]string // the next content of digestsFile
@@ -43,8 +44,10 @@ func planUpdate(f folder) (*update, error) {
 	if content, err := textfile.Read(u.dir + "/" + digestsFile); err == nil {
 		_ = json.Unmarshal(content, &u.digests) // Without the digests, each difference is refused.
 	}
+	// A file that no setting names can be a secret from an earlier copy of another folder.
+	settings := slices.Concat(f.files[nodeFile], f.files[gatewayFile], f.files[serviceFile])
 	for _, name := range f.files.names() {
-		if name == addressFile {
+		if !isSettings(name) && !bytes.Contains(settings, []byte(u.dir+"/"+name)) {
 			continue
 		}
 		if err := u.plan(name, f.files[name]); err != nil {
