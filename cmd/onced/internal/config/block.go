@@ -49,3 +49,10 @@ func CheckBlock(path string) (*routes.Config, *routes.Settings, error) {
 	settings, err := routes.Compile(*block, nil)
 	return block, settings, file.locate(oserr.Explain(err))
 }
+
+// CheckNames checks only the names and types of the settings in a node's file.
+func CheckNames(path string) error {
+	var s Serve
+	_, err := merge(path, &s, s, func(string) bool { return false })
+	return err
+}

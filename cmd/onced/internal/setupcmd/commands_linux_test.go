@@ -345,6 +345,19 @@ func TestInstallKeepsEdits(t *testing.T) {
 	m.want("etc/onced/gateway.yaml", "/charge\n")
 }
 
+func TestInstallRefusesMistakes(t *testing.T) {
+	m := installed(t)
+	m.edit("setup/n1/onced.yaml", "backup_dir", "bakup_dir")
+	m.refuses("install ROOT/setup/n1", "bakup_dir")
+	m.write("setup/n1/tokens", "")
+	m.refuses("install ROOT/setup/n1", "tokens is empty")
+	m.edit("setup/payments/gateway.yaml", "account: authorization", "account: jwt:sub\n  jwt_secret_file: "+m.root+"/etc/onced/jwt")
+	m.refuses("install ROOT/setup/payments", "jwt_secret_file")
+	m.write("setup/payments/jwt", strings.Repeat("0123456789abcdef", 4))
+	m.must("install ROOT/setup/payments")
+	m.want("etc/onced/jwt", "0123")
+}
+
 func TestRenew(t *testing.T) {
 	for _, init := range []string{"--root ROOT", "--certificates-only"} {
 		m := newMachine(t)

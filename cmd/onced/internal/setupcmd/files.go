@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"embed"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -40,9 +41,15 @@ func readFiles(dir string) (files, error) {
 		if entry.IsDir() || strings.HasPrefix(entry.Name(), ".") {
 			continue
 		}
-		if f[entry.Name()], err = readFile(filepath.Join(dir, entry.Name())); err != nil {
+		path := filepath.Join(dir, entry.Name())
+		content, err := readFile(path)
+		if err != nil {
 			return nil, err
 		}
+		if len(content) == 0 {
+			return nil, fmt.Errorf("%s is empty; copy it again, or delete it", path)
+		}
+		f[entry.Name()] = content
 	}
 	return f, nil
 }

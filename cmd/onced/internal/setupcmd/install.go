@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/store"
 )
@@ -28,6 +29,9 @@ func (*Install) Help() string {
 // Run copies the folder's files to their directory, and lets the node or the gateway use them.
 func (c *Install) Run(a *cli.App) error {
 	f, err := readFolder(c.Folder)
+	if err == nil {
+		err = f.checkSettings(c.Folder)
+	}
 	if err == nil {
 		err = f.checkMachine()
 	}
@@ -60,6 +64,19 @@ func (f folder) program() string {
 		return nodeProgram
 	}
 	return gatewayProgram
+}
+
+// checkSettings keeps a mistake from replacing settings that work.
+func (f folder) checkSettings(dir string) (err error) {
+	if f.node != "" {
+		err = config.CheckNames(filepath.Join(dir, nodeFile))
+	} else if f.files[gatewayFile] != nil {
+		_, _, err = config.CheckBlock(filepath.Join(dir, gatewayFile))
+	}
+	if missing, ok := errors.AsType[*fs.PathError](err); ok && f.files[filepath.Base(missing.Path)] != nil {
+		return nil // The settings name a file that is about to be installed.
+	}
+	return err
 }
 
 // checkMachine returns an error if this machine, or what is installed on it, does not fit the folder.

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -88,11 +86,6 @@ func readFolder(dir string) (f folder, err error) {
 
 // identify sets the other fields from the files.
 func (f *folder) identify() (err error) {
-	for _, name := range []string{nodeFile, gatewayFile} {
-		if err := yaml.Unmarshal(f.files[name], new(map[string]any)); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-	}
 	node, service := f.files[nodeFile], f.files[serviceFile]
 	var installedFile string
 	switch {

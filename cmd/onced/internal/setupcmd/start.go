@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/store"
 )
 
@@ -23,9 +22,6 @@ func (f folder) start(a *cli.App, u *update) error {
 		}
 		if f.files[gatewayFile] == nil {
 			return nil
-		}
-		if _, _, err := config.CheckBlock(u.dir + "/" + gatewayFile); err != nil {
-			return fmt.Errorf("%w; correct the folder, and install it again", err)
 		}
 		command, restart = "gateway --config "+u.dir+"/"+gatewayFile, u.moved
 	}
