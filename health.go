@@ -133,7 +133,7 @@ func (s *ClusterStatus) checkMember(m Member, now time.Time) {
 	case m.DiskFreeBytes < 2*m.DiskMinBytes:
 		s.addProblem("the disk of %s is nearly full: free some space", m.ID)
 	case s.Lag(m) > maxLag:
-		s.addProblem("%s is %d log entries behind: if the number grows, check its disk and network", m.ID, s.Lag(m))
+		s.addProblem("%s is %d log entries behind: if the number grows, check its disk, CPU load, and network", m.ID, s.Lag(m))
 	}
 	for _, c := range m.Certificates {
 		if now.After(c.RenewalTime()) {

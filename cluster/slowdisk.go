@@ -34,7 +34,7 @@ const (
 	slowNoticeAfter = time.Second
 )
 
-var errSlowDisk = errors.New("its disk is much slower than those of the other nodes")
+var errSlowDisk = errors.New("its disk is much slower than those of the other nodes, or it lacks CPU time")
 
 // diskWatch acts on the decisions of package slowdisk. It never waits for Raft's main loop, which a slow write blocks.
 type diskWatch struct {
@@ -196,7 +196,8 @@ func (w *diskWatch) handOver(r *raft.Raft, to raft.ServerID, s slowdisk.Survey) 
 		return
 	}
 	w.handedOver = time.Now()
-	n.log.Warn("stepping aside as the leader, because the disk is slow", "write", s.Own.Current, "successor", peer.NodeName(to))
+	n.log.Warn("stepping aside as the leader, because the disk is slow or the node lacks CPU time",
+		"write", s.Own.Current, "successor", peer.NodeName(to))
 	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.serverID), Addr: []byte(w.transport.LocalAddr()),
 	}}
@@ -238,10 +239,11 @@ func (w *diskWatch) report(s slowdisk.Survey) {
 	}
 	text := ""
 	if s.Own.SlowFor >= slowNoticeAfter || !w.handedOver.IsZero() {
-		text = fmt.Sprintf("the disk of %s is slow: a write to %s takes %s; check the disk, and what else uses it",
+		// The time of a write includes the wait for a CPU.
+		text = fmt.Sprintf("the disk of %s is slow, or the node lacks CPU time: a write to %s takes %s; check what else uses the disk and the CPU",
 			n.cfg.NodeID, n.cfg.DataDir, s.Own.Worst.Round(100*time.Millisecond))
 		if !s.Dispensable() {
-			text += " (the majority needs this disk, so protected requests are slow or fail)"
+			text += " (the majority needs this node, so protected requests are slow or fail)"
 		}
 	}
 	n.findings.Set(onced.FindingSlowDisk, text)

@@ -80,7 +80,7 @@ func TestSlowLeader(t *testing.T) {
 			if !slow.Running() {
 				t.Fatal("the charges have waited until the node stopped")
 			}
-			s.waitForStatus(3, "the disk of "+slow.Name+" is slow")
+			s.waitForStatus(3, "the disk of "+slow.Name+" is slow, or the node lacks CPU time")
 			eventually(t, func() error {
 				m, err := slow.Metrics(t.Context())
 				if slowDisk := m[`onced_finding{kind="slow_disk"}`]; err != nil || slowDisk != 1 || m["onced_leader"] != 0 || m["onced_ready"] != 0 {

@@ -91,7 +91,7 @@ func TestFindings(t *testing.T) {
 
 		{func() { n1.Disk.Error = "read-only" }, "error disks: n1 .*read-only"},
 		{func() { n1.Disk.Error = "too many open files; raise it" }, "error disks: n1 .*raise it: \n"},
-		{func() { n1.Disk.SyncMedianMs = 25 }, "warning disks: a sync takes 25.0ms on n1"},
+		{func() { n1.Disk.SyncMedianMs = 25 }, "warning disks: a sync takes 25.0ms on n1.*CPU time.*SSD"},
 		{func() { n1.Disk.SyncMaxMs = 1500 }, "warning disks: the slowest sync took 1.5s"},
 
 		{func() { n1.Resources.MaxOpenFiles = 1024 }, "warning limits: .*only 1024 files.*to 65536"},

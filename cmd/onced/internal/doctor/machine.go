@@ -17,7 +17,7 @@ const (
 func (f *Facts) checkDisks(c *Check) {
 	var times []string
 	for _, n := range f.Nodes {
-		const fix = "move data_dir to an SSD that nothing else uses"
+		const fix = "if the machine lacks CPU time, give it more; otherwise, move data_dir to an SSD that nothing else uses"
 		switch d := n.Disk; {
 		case strings.Contains(d.Error, "; "): // The node has added the cause and the fix.
 			c.add(Error, fmt.Sprintf("%s cannot write to its disk: %s", n.NodeID, d.Error), "")
