@@ -91,7 +91,7 @@ func TestAssessRoutes(t *testing.T) {
 	guard := func(name string) { old.Settings, old.Lookup = append(old.Settings, RouteSetting{name, "order"}), true }
 	after := func(ms, keysLast Instant) { l.Now, l.Gap, old.GuardedUntil = now+ms, Gap{}, now+ms+keysLast }
 	const blind = `healthy\nwarning: the guard of the route "POST /pay" of the service a does not know.*labels.*onced gap end \w+;.*`
-	const end, exposed = `\nto end the gap early.*$`, `\nwarning: in this gap, no lookup protects the route "POST /pay" of the service a, `
+	const end, exposed = `\nto end the gap early.*$`, `\nwarning: the cluster has a gap in its keys, and no lookup protects the route "POST /pay" of the service a, `
 	for i, c := range []struct {
 		change func()
 		want   string // a regular expression for the health, the problems, and the hints, each in one line
@@ -103,7 +103,7 @@ func TestAssessRoutes(t *testing.T) {
 		{func() { refuse(true); old.Service, next.Service = "a\n\x1b", "a\n\x1b" }, `degraded\n[^\x1b\n]*$`},
 		{func() { old.Service, next.Status, next.SeenAt = "", RouteActive, now }, `healthy\nwarning: .*scope \("1" to "2"\).*$`},
 		{restore, `healthy\nthe cluster has a gap until 1970-01-01T00:17:40Z, because it was restored.*record of` + exposed + `so retries.*; if you use.*the API or middleware without a lookup.*onced import.*` + end},
-		{func() { restore(); old.Lookup = true }, `healthy\n.*new keys wait for another 2s\nwarning: in this gap, if you use.*the API or middleware without a lookup.*` + end},
+		{func() { restore(); old.Lookup = true }, `healthy\n.*new keys wait for another 2s\nwarning: .*, and if you use.*the API or middleware without a lookup.*` + end},
 		{func() { l.Gap = Gap{Cause: GapRecover} }, `healthy\nthe cluster has a gap, because it was recovered.*run a key` + exposed + `.*` + end},
 		{func() { restore(); guard(SettingOncePer) }, blind + `\nthe cluster has a gap.*\n.*once_per in middleware.*` + end},
 		{func() { l.Gap = Gap{Cause: GapRestore}; guard(SettingOncePer) }, blind + `\n.*\n.*` + end},

@@ -150,7 +150,7 @@ func (l *RouteList) explainGaps() (hints []string) {
 			"their missing keys can run again, and once_per in middleware lets a new key pay their orders again")
 	}
 	if len(risks) > 0 {
-		hints = append(hints, HintWarning+"in this gap, "+strings.Join(risks, "; ")+": "+
+		hints = append(hints, HintWarning+"the cluster has a gap in its keys, and "+strings.Join(risks, "; ")+": "+
 			"copy those keys from your service with onced import; see docs/changes.md#import-the-missing-keys")
 	}
 	return append(hints, "to end the gap early, when no client retries a missing key anymore, run onced gap end")

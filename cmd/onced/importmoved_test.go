@@ -62,7 +62,7 @@ func TestExportKeepsTheGapOfARoute(t *testing.T) {
 	}
 	target := ordersAt(t, startNode(t, nil).api, "")
 	target.run("import", "jsonl", writeFile(t, lines))
-	wantOutput(t, nil, "status --nodes "+target.api, exitDone, `in this gap, no lookup protects the route "POST /charge"`)
+	wantOutput(t, nil, "status --nodes "+target.api, exitDone, `a gap in its keys, and no lookup protects the route "POST /charge"`)
 }
 
 // TestImportErasesRestoredContent restores a backup from before an erasure, and imports a later export.

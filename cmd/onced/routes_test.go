@@ -109,7 +109,7 @@ func TestAcceptAndEndGap(t *testing.T) {
 		t.Errorf("got %d charges, but the command announced a second one", charges.Load())
 	}
 	wantOutput(t, env, "gap end", exitRefused, "POST /charge", "use --yes")
-	wantOutput(t, env, "status", exitDone, "there is a gap until", "\nwarning: in this gap, no lookup protects the route \"POST /charge\"", "onced gap end")
+	wantOutput(t, env, "status", exitDone, "there is a gap until", "healthy\n\nwarning: the cluster has a gap in its keys, and no lookup protects the route \"POST /charge\"", "onced gap end")
 	wantMetrics(t, node.api, token, "onced_gap_open 1", `onced_refused_routes{refused="reload"} 0`)
 	wantOutput(t, env, "gap end --yes", exitDone, "The gap has ended")
 	wantMetrics(t, node.api, token, "onced_gap_open 0")

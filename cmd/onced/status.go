@@ -241,6 +241,14 @@ func (r *statusReport) print(w io.Writer) error {
 		}
 		fmt.Fprintln(w)
 	}
+	var hints []string
+	for _, hint := range r.Hints {
+		if strings.HasPrefix(hint, onced.HintWarning) { // It comes first, because operations can run twice.
+			fmt.Fprintf(w, "\n%s\n", cli.OneLine(hint))
+		} else {
+			hints = append(hints, hint)
+		}
+	}
 	fmt.Fprintf(w, "\ncluster %s · leader %s · term %d · seen by %s\n\n",
 		cmp.Or(r.ClusterID, "unknown"), cmp.Or(r.Leader, "none"), r.Term, r.NodeID)
 	t := cli.NewTable(w)
@@ -260,14 +268,11 @@ func (r *statusReport) print(w io.Writer) error {
 	r.printUnknownKeys(w)
 	r.printUnconfirmedOrders(w)
 	r.printReports(w)
-	if len(r.Hints)+len(r.notes) > 0 {
+	if len(hints)+len(r.notes) > 0 {
 		fmt.Fprintln(w)
 	}
-	for _, hint := range r.Hints {
-		if !strings.HasPrefix(hint, onced.HintWarning) {
-			fmt.Fprint(w, "hint: ")
-		}
-		fmt.Fprintln(w, cli.OneLine(hint))
+	for _, hint := range hints {
+		fmt.Fprintln(w, "hint:", cli.OneLine(hint))
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)

@@ -122,6 +122,22 @@ func TestStatusUnknownKeys(t *testing.T) {
 	}
 }
 
+// TestStatusAfterRestore expects the warning below the first line, which scripts wait for.
+func TestStatusAfterRestore(t *testing.T) {
+	r, _ := newStatusReport(surveyOf(onced.ClusterStatus{
+		NodeID: "n1", Role: "leader", Leader: "n1", ClusterID: "a", Routes: &onced.RouteList{Gap: onced.Gap{Cause: onced.GapRestore}},
+	}))
+	var out strings.Builder
+	err := r.print(&out)
+	top, rest, _ := strings.Cut(out.String(), "\ncluster a ")
+	if err != nil || !strings.HasPrefix(top, "healthy\n\nwarning: ") || !strings.Contains(top, "can run again") {
+		t.Errorf("%v, the output begins with\n%s", err, top)
+	}
+	if strings.Contains(rest, "warning: ") || !strings.Contains(rest, "\nhint: to end the gap early") {
+		t.Errorf("the output ends with\n%s", rest)
+	}
+}
+
 // TestStatusProblems checks problems that only the responses of several nodes show, and responses of older releases,
 // which contain no problems.
 func TestStatusProblems(t *testing.T) {
