@@ -90,6 +90,10 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 	nodes, statuses, errs := survey.Nodes, survey.Statuses, survey.Errs
 	var shown string
 	shown, r.refusal = survey.Choose()
+	empty := emptyNodes(survey)
+	if len(empty) > 0 {
+		shown = "" // With --cluster-id, no node would be left to say what it is waiting for.
+	}
 	for _, s := range statuses {
 		shown = cmp.Or(shown, s.ClusterID)
 	}
@@ -106,6 +110,9 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 	}
 	if len(r.Members) == 0 {
 		r.Members = []onced.Member{{ID: r.NodeID, Role: r.Role}}
+	}
+	if len(empty) > 0 {
+		r.Problems = append(r.Problems, "no node that responds has any data: "+strings.Join(empty, ", "))
 	}
 	if r.refusal != nil {
 		r.Problems = slices.Insert(r.Problems, 0, r.refusal.Error())
@@ -141,6 +148,21 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 		r.Health = onced.Degraded
 	}
 	return r, true
+}
+
+// emptyNodes returns the names of the nodes that respond, but only if none of them belongs to a cluster.
+func emptyNodes(survey cli.Survey) (names []string) {
+	survey.Pin = ""
+	if id, err := survey.Choose(); id != "" || err != nil {
+		return nil
+	}
+	for i, s := range survey.Statuses {
+		if survey.Errs[i] == nil && s.Role == "starting" {
+			names = append(names, s.NodeID)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func isVoter(s onced.ClusterStatus, id string) bool {

@@ -64,6 +64,32 @@ func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
 	}
 }
 
+// TestStatusOfEmptyNodes starts two of three nodes without data.
+func TestStatusOfEmptyNodes(t *testing.T) {
+	t.Parallel()
+	id := strings.Repeat("a", 32)
+	for name, lost := range map[string]bool{"first start": false, "lost disks": true} {
+		t.Run(name, func(t *testing.T) {
+			addresses := map[string]string{"n1": freeAddr(t), "n2": freeAddr(t), "n3": freeAddr(t)}
+			peers := "n1=" + addresses["n1"] + ",n2=" + addresses["n2"] + ",n3=" + addresses["n3"]
+			var urls []string
+			for _, node := range []string{"n1", "n2"} {
+				args := []string{"--node-id", node, "--peers", peers}
+				if lost {
+					args = append(args, "--cluster-id", id, "--replace", node)
+				}
+				urls = append(urls, launchNode(t, []string{"ONCED_CLUSTER_ADDR=" + addresses[node]}, args...).api)
+			}
+			for _, env := range [][]string{nil, {"ONCED_CLUSTER_ID=" + id}} {
+				stdout, stderr, code := invoke(t, env, "status", "--nodes", strings.Join(urls, ","))
+				if code != exitFailed || !strings.HasPrefix(stdout, "NO MAJORITY") || !strings.Contains(stdout, "has any data: n1, n2\n") {
+					t.Errorf("%q: exit code %d, stderr %q, stdout\n%s", env, code, stderr, stdout)
+				}
+			}
+		})
+	}
+}
+
 // TestStatusAfterKills kills one node after the other, and asks the last one.
 func TestStatusAfterKills(t *testing.T) {
 	t.Parallel()
