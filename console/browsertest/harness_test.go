@@ -119,7 +119,7 @@ func startCluster(t *testing.T) *cluster {
 	c.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: 3, Configure: func(n *nodes.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"] = false, c.tokensFile
 		n.Settings["gateway"] = nodes.Settings{
-			"addr": n.Gateway, "upstream": c.payments.URL, "tenant": "header:X-Account",
+			"service": "payments", "addr": n.Gateway, "upstream": c.payments.URL, "tenant": "header:X-Account",
 			"routes": []nodes.Settings{{"match": "POST /charges", "on_unknown": "probe", "probe": "GET /charges/{key}", "probe_after": "1s"}},
 		}
 		n.Settings["gateway_secret_file"] = secret

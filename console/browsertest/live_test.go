@@ -18,6 +18,7 @@ func TestFailover(t *testing.T) {
 	b.signIn("http://"+n.API, c.operator)
 	b.waitText("h1", "All is well")
 	b.waitText(".figures", leader.Name)
+	b.waitFor("Date.parse(document.querySelector('.figures dt time')?.dateTime) < Date.now()") // the period of the replays
 	b.waitFor(executing)
 	if screenshots != "" {
 		b.waitText(".axis", "25 seconds ago") // The charts of a real cluster are not empty.

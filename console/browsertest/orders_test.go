@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/onced/onced"
 )
 
@@ -44,9 +46,10 @@ func TestLifeOfOrder(t *testing.T) {
 	}
 	b.click("nav a", "Overview")
 	b.waitTexts("h1", "1 paid order is unconfirmed")
+	b.waitTexts(".unconfirmed a", "shop/A-1042")
 	b.checkPage("unconfirmed")
 	b.screenshot("unconfirmed")
-	b.click(".unconfirmed a", paying("acme", "second-card").Digest())
+	b.click(".unconfirmed a", "shop/A-1042")
 	b.waitText(".answer", "Check the order in your service")
 	b.lookUp("shop/A-1042")
 	b.waitTexts("td[data-label=Result]", "payment failed (200)", "order paid\nblocks new keys")
@@ -57,4 +60,27 @@ func TestLifeOfOrder(t *testing.T) {
 	b.screenshot("order-paid")
 	b.click("main button", "Allow another")
 	b.waitText("dialog", "The guard pays:payment then ignores this key")
+}
+
+// TestUnconfirmedOrderIsPrivate hides the order from a role that may not read keys, and from everyone once it is erased.
+func TestUnconfirmedOrderIsPrivate(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	c.finish(c.answered(paying("acme", "card", "A-1042"), onced.OrderUnpaid), 0)
+	if _, err := c.Reserve(t.Context(), c.answered(paying("acme", "new", "A-1042"), onced.OrderPaid)); onced.CodeOf(err) != onced.CodeGuardDone {
+		t.Fatal(err)
+	}
+	admin := startBrowser(t)
+	admin.run(chromedp.Navigate(c.URLs()[0]), chromedp.SetValue(tokenField, c.token("create", "--name", "adam", "--role", "admin")),
+		chromedp.SendKeys(tokenField, "\r"))
+	admin.waitText("h2", "Unconfirmed orders")
+	b.signIn(c.URLs()[0], c.operator)
+	b.waitTexts(".unconfirmed a", "A-1042")
+	admin.waitTexts(".unconfirmed a", paying("acme", "card").Digest())
+	if evaluate[bool](admin, "performance.getEntriesByType('resource').some(({name}) => name.includes('/v1/keys'))") {
+		t.Error("the console has tried to read keys without the right to")
+	}
+
+	_, err := c.Erase(t.Context(), onced.EraseRequest{Tenant: "acme", Key: "card", Reason: "privacy request 2031"})
+	c.must(err)
+	b.waitFor("!document.body.textContent.includes('A-1042')")
 }

@@ -3,13 +3,14 @@
 import {element, number, time} from './dom.js';
 import {get, keyPath} from './api.js';
 import {allow} from './allow.js';
-import {followsOrder, guardsOf, hasEnded, standing, subjectCard} from './guards.js';
+import {guardsOf, hasEnded, standing, subjectCard} from './guards.js';
 import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
 import {live} from './live.js';
 import {explainNamed, resume} from './named.js';
 import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
 import {unconfirmedAdvice} from './reports.js';
 import {responseView} from './response.js';
+import {hasLookup, serviceName} from './routes.js';
 import {maySettle} from './session.js';
 import {searchPage} from './search.js';
 import {settle} from './settle.js';
@@ -34,7 +35,8 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
     ]);
     record.step ??= history.step;
     if (record.order_status === 'paid') delete record.response; // It is only a placeholder.
-    const latest = JSON.stringify([record, history, mayRepeat(record), history.steps.map(step => mayRepeat(step.record)), keepsAttempts()]);
+    const latest = JSON.stringify([record, history, mayRepeat(record), history.steps.map(step => mayRepeat(step.record)),
+      keepsAttempts(), serviceName(record), hasLookup(record)]);
     updated = new Date().toISOString();
     warning.replaceChildren();
     if (latest === shown) return;
@@ -140,10 +142,17 @@ function explainState(record, history) {
           'receives 409 request_in_progress. The client can try again later with the same key.',
       };
     case 'unknown': {
-      const unless = record.erased_at ? '' : record.lookup || followsOrder(record) ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
+      const lookup = hasLookup(record);
+      let unless = '';
+      if (lookup) unless = ', unless a lookup finds out what happened';
+      else if (lookup === undefined && record.service && !record.erased_at) unless = ', unless the gateway finds out what happened';
       return {
         headline: `The ${it} may or may not have happened`,
-        details: [`Reason: ${unknown_reason}`, Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.']],
+        details: [
+          `Reason: ${unknown_reason}`,
+          Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.'],
+          lookup !== undefined && `${step ? 'The step' : 'Its route'} has ${lookup ? 'a lookup' : 'no lookup, so the key waits for an operator'}.`,
+        ],
         retry: `receives 409 outcome_unknown${unless}. ${step ? 'The operation does not continue until this step' : 'The operation does not run again until its outcome'} is settled.`,
       };
     }
@@ -207,7 +216,8 @@ const labels = {
 };
 
 function facts(record, history) {
-  const {count, since, complete} = history.replays, values = {...record, attempt: record.attempt && attemptNumber(record, history)};
+  const {count, since, complete} = history.replays;
+  const values = {...record, service: serviceName(record), attempt: record.attempt && attemptNumber(record, history)};
   if (record.steps || record.operation) values.on_lapse = 'resume';
   const fact = (label, ...value) => element('div', {}, element('dt', {}, label), element('dd', {}, value));
   return element('dl', {class: 'facts'},

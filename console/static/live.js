@@ -8,6 +8,7 @@ export const live = Object.assign(new EventTarget(), {
   notices: null, // the last elections and warnings, newest first; null if the caller may not read them
   connected: false, // whether this node responds
   replays: 0, // how often the nodes have replayed a response, as far as this page knows
+  replaysSince: '', // the earliest start of those nodes, because each counts from its own
   samples: [], // the traffic of the last two minutes, one sample per second
 });
 
@@ -31,7 +32,7 @@ export function follow(whenExpired) {
 export function unfollow() {
   expired = undefined;
   disconnect();
-  Object.assign(live, {cluster: null, notices: null, replays: 0, samples: []});
+  Object.assign(live, {cluster: null, notices: null, replays: 0, replaysSince: '', samples: []});
   previous.clear();
 }
 
@@ -106,6 +107,7 @@ function addSample(members) {
     previous.set(id, {traffic, started_at, at: now});
     const restarted = last?.started_at !== started_at;
     live.replays += traffic.replayed - (restarted ? 0 : last.traffic.replayed);
+    if (!live.replaysSince || started_at < live.replaysSince) live.replaysSince = started_at;
     if (!last) continue;
     const rate = (value, before) => (value - (restarted ? 0 : before ?? 0)) / Math.max(now - last.at, 0.1);
     for (const name of outcomes) sample[name] += rate(traffic[name], last.traffic[name]);

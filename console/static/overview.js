@@ -58,7 +58,8 @@ export function overview(_parameters, signal) {
     else showHealth('healthy', 'All is well', details);
     const unfinishedFigure = (title, count, text) => count > 0 ? figure(title, mayChooseTenant() ? element('a', {href: unfinishedLink}, number(count)) : number(count), text) : '';
     figures.replaceChildren(
-      figure('Replays', number(live.replays), cluster.observed ? 'including duplicates that were only observed' : 'repeated requests that did not run again'),
+      figure(['Replays', live.replaysSince && [' since ', time(live.replaysSince)]], number(live.replays),
+        `counted from each node’s start${cluster.observed ? ', including duplicates that were only observed' : ''}`),
       figure('Unknown outcomes', mayChooseTenant() ? element('a', {href: '#unknown'}, number(unknown)) : number(unknown), unknown ? 'operations that may have happened' : 'nothing to settle'),
       unfinishedFigure('Unfinished', unfinished, 'operations that wait for a retry'),
       unfinishedFigure('Resuming', resuming, 'operations that are being resumed'),

@@ -1,7 +1,9 @@
 // The cards about unconfirmed orders, routes that only observe, requests that match no route, and refused Redis commands.
 
+import {get} from './api.js';
 import {element, number, plural, time} from './dom.js';
 import {digestLink} from './records.js';
+import {mayChooseTenant} from './session.js';
 
 export const unconfirmedAdvice = 'The handler was interrupted, so the rest of it may not have run. Check the order in your service, and complete or refund it there. ' +
   'Do not delete the key or allow another payment.';
@@ -23,7 +25,8 @@ const duplicates = ['replayed', 'running', 'unknown', 'guarded'];
  * @typedef {{request: string, count: number}} UnmatchedCount
  * @typedef {{tenant: string, command: string, reason: string, script_sha1?: string, script?: string, count: number, last_at: string}} RefusedCommand
  * @typedef {{id: string, redis?: {refused?: RefusedCommand[]}}} Member
- * @typedef {{count: number, latest?: {tenant: string, key_digest: string, route?: string, since: string}[]}} UnconfirmedOrders
+ * @typedef {{tenant: string, key_digest: string, route?: string, since: string}} UnconfirmedOrder
+ * @typedef {{count: number, latest?: UnconfirmedOrder[]}} UnconfirmedOrders
  */
 
 /**
@@ -66,12 +69,37 @@ function observedCard(observed, observing) {
 
 /** @param {UnconfirmedOrders} orders */
 function unconfirmedCard({count, latest}) {
+  const links = (latest ?? []).map(order => element('a', {href: digestLink(order)}, order.key_digest));
+  if (latest && mayChooseTenant()) showOrderNames(latest, links).catch(() => {}); // The digests remain.
   return element('section', {class: 'card unconfirmed'},
     element('h2', {}, 'Unconfirmed orders'),
     element('p', {}, `Each of these orders is paid. ${unconfirmedAdvice} The warning ends when the record expires.`,
       latest && count > latest.length && ` The table shows the newest ${latest.length} of ${number(count)}. The log of the leader has all of them.`),
-    latest && table(['Attempt', 'Tenant', 'Route', 'Since'], latest.map(order =>
-      [element('a', {href: digestLink(order)}, order.key_digest), order.tenant, order.route ?? '–', time(order.since)])));
+    latest && table(['Order', 'Tenant', 'Route', 'Since'], latest.map((order, i) => [links[i], order.tenant, order.route ?? '–', time(order.since)])));
+}
+
+/** @type {Map<string, Promise<string | undefined>>} */
+const orderNames = new Map();
+
+/**
+ * showOrderNames replaces the digests in the links. The status has no names, because it is also for roles that may not read keys.
+ * A search for a digest reads all keys of the tenant, so only one runs at a time, and none follows one that gives up.
+ * @param {UnconfirmedOrder[]} orders
+ * @param {HTMLElement[]} links
+ */
+async function showOrderNames(orders, links) {
+  for (const [i, {tenant, key_digest, since}] of orders.entries()) {
+    const id = `${tenant} ${key_digest} ${since}`;
+    if (!orderNames.has(id)) {
+      orderNames.set(id, get('keys', {digest: key_digest}, tenant).then(({records: [record]}) => record?.labels?.[record.pays?.label], error => {
+        orderNames.delete(id);
+        throw error;
+      }));
+    }
+    const name = await orderNames.get(id);
+    if (!name) return;
+    links[i].replaceChildren(element('bdi', {}, name));
+  }
 }
 
 /** @param {UnmatchedCount[]} unmatched */

@@ -8,6 +8,7 @@ import {live} from './live.js';
 import {progressText} from './named.js';
 import {stoppedCount, unfinishedCount, unknownCount} from './overview.js';
 import {decisionTitle, isInternal, isMarker, isStep, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
+import {hasLookup} from './routes.js';
 import {maySettle, mayChooseTenant, mayReadDecisions} from './session.js';
 import {settle} from './settle.js';
 
@@ -108,7 +109,7 @@ function recordList(settled) {
     // What an unfinished operation needs depends on its steps, so it is settled on its own page.
     return element('tr', {class: unfinished && 'unfinished'}, maySettle() && element('td', {class: 'select'}, !unfinished && !operation && box),
       element('th', {scope: 'row'}, isMarker(record) ? key : element('a', {href: keyLink(record)}, name), element('small', {}, tenant, step && ` · ${key}`)),
-      element('td', {'data-label': 'Request'}, requestLine(record) || '–'),
+      element('td', {'data-label': 'Request'}, element('span', {}, requestLine(record) || '–', lookupNote(record))),
       element('td', {'data-label': 'Since', title: at}, since(at)),
       element('td', {'data-label': 'Attempts'}, attempts?.at(-1).number || attempt),
       element('td', {'data-label': 'Reason'}, element('span', {}, operation ? [element('strong', {}, progressText(operation)), ' Its last attempt: '] :
@@ -132,6 +133,11 @@ function recordList(settled) {
       update();
     },
   };
+}
+
+function lookupNote(record) {
+  const lookup = record.unfinished ? undefined : hasLookup(record);
+  return lookup !== undefined && element('small', {class: 'line'}, lookup ? 'has a lookup' : 'has no lookup');
 }
 
 function unknownSince({reported_unknown_at, lease_expires_at}) { return reported_unknown_at ?? lease_expires_at; }
