@@ -14,7 +14,6 @@ import {live} from './live.js';
  * @returns {Route[]}
  */
 function routesOf({service, route, route_digest}) {
-  /** @type {Route[]} */
   const routes = live.cluster?.routes?.routes ?? [];
   if (route_digest) return routes.filter(({digest}) => digest === route_digest);
   return service ? routes.filter(({match}) => match === route) : [];
@@ -42,6 +41,6 @@ export function hasLookup(record) {
   }
   const [route] = routesOf(record);
   // A later route can have added a lookup, and a route that only observes does not announce its own.
-  if (route?.status !== 'active' || live.cluster.observing?.includes(route.match)) return undefined;
+  if (route?.status !== 'active' || live.cluster?.observing?.includes(route.match)) return undefined;
   return route.lookup;
 }
