@@ -17,7 +17,7 @@ func TestServiceAndLookup(t *testing.T) {
 	tickets := onced.Route{Service: "tickets", Name: "POST /charges", Match: "POST /charges", RetentionMs: 60_000, LeaseMs: 30_000, TimeoutMs: 30_000}
 	_, err := c.ClaimRoutes(t.Context(), []onced.RouteClaim{{Route: tickets, Purpose: onced.ClaimUse}})
 	c.must(err)
-	b.waitFor("!document.querySelector('.facts').innerText.includes('Service')") // A completed record does not identify its route.
+	b.waitFor("!document.querySelector('main').innerText.includes('Service')") // A completed record does not identify its route.
 
 	ticket := onced.ID{Tenant: "acme", Key: "ticket"}
 	c.finish(onced.ReserveRequest{ID: ticket, Fingerprint: "f", Route: tickets.Match, Service: "digest", RouteDigest: tickets.Digest()}, 0)
