@@ -64,6 +64,32 @@ func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
 	}
 }
 
+// TestStatusOfEmptyNodes starts two of three nodes without data.
+func TestStatusOfEmptyNodes(t *testing.T) {
+	t.Parallel()
+	id := strings.Repeat("a", 32)
+	for name, lost := range map[string]bool{"first start": false, "lost disks": true} {
+		t.Run(name, func(t *testing.T) {
+			addresses := map[string]string{"n1": freeAddr(t), "n2": freeAddr(t), "n3": freeAddr(t)}
+			peers := "n1=" + addresses["n1"] + ",n2=" + addresses["n2"] + ",n3=" + addresses["n3"]
+			var urls []string
+			for _, node := range []string{"n1", "n2"} {
+				args := []string{"--node-id", node, "--peers", peers}
+				if lost {
+					args = append(args, "--cluster-id", id, "--replace", node)
+				}
+				urls = append(urls, launchNode(t, []string{"ONCED_CLUSTER_ADDR=" + addresses[node]}, args...).api)
+			}
+			for _, env := range [][]string{nil, {"ONCED_CLUSTER_ID=" + id}} {
+				stdout, stderr, code := invoke(t, env, "status", "--nodes", strings.Join(urls, ","))
+				if code != exitFailed || !strings.HasPrefix(stdout, "NO MAJORITY") || !strings.Contains(stdout, "has any data: n1, n2\n") {
+					t.Errorf("%q: exit code %d, stderr %q, stdout\n%s", env, code, stderr, stdout)
+				}
+			}
+		})
+	}
+}
+
 // TestStatusAfterKills kills one node after the other, and asks the last one.
 func TestStatusAfterKills(t *testing.T) {
 	t.Parallel()
@@ -119,6 +145,22 @@ func TestStatusUnknownKeys(t *testing.T) {
 	wantFields(t, got, "12 3h1m POST /pay\n1 1m -\n"+command)
 	if !strings.Contains(got, lookup) {
 		t.Errorf("no hint about lookups:\n%s", got)
+	}
+}
+
+// TestStatusAfterRestore expects the warning below the first line, which scripts wait for.
+func TestStatusAfterRestore(t *testing.T) {
+	r, _ := newStatusReport(surveyOf(onced.ClusterStatus{
+		NodeID: "n1", Role: "leader", Leader: "n1", ClusterID: "a", Routes: &onced.RouteList{Gap: onced.Gap{Cause: onced.GapRestore}},
+	}))
+	var out strings.Builder
+	err := r.print(&out)
+	top, rest, _ := strings.Cut(out.String(), "\ncluster a ")
+	if err != nil || !strings.HasPrefix(top, "healthy\n\nwarning: ") || !strings.Contains(top, "can run again") {
+		t.Errorf("%v, the output begins with\n%s", err, top)
+	}
+	if strings.Contains(rest, "warning: ") || !strings.Contains(rest, "\nhint: to end the gap early") {
+		t.Errorf("the output ends with\n%s", rest)
 	}
 }
 
