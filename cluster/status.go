@@ -118,7 +118,7 @@ func (n *Node) state() memberState {
 		s.NotReady = err.Error()
 	} else if at := n.applier.appliedAt.Load(); at != nil && n.servingTerm.Load() != 0 && time.Since(*at) > maxCommitPause {
 		s.NotReady = fmt.Sprintf("it is the leader, but has committed nothing for %.0f seconds, so protected requests fail; "+
-			"check the disks of all nodes", time.Since(*at).Seconds())
+			"check the disks and the CPU load of all nodes", time.Since(*at).Seconds())
 	}
 	return s
 }
@@ -218,6 +218,11 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	}
 	if routes := n.table.Meta().RouteList(); len(routes.Routes) > 0 || routes.Gap.Cause != "" {
 		s.Routes = routes.WithoutSecrets()
+	}
+	if s.ClusterID == "" && n.cfg.ClusterID != "" {
+		s.Hints = []string{onced.HintWarning + fmt.Sprintf("%s has no data, and waits for cluster %s. Do not create a new cluster, "+
+			"because it would run retries again. Start any node that has the data, and check the mounts of the data directories. "+
+			"If all data is lost, see docs/production.md#restore-a-backup", s.NodeID, n.cfg.ClusterID)}
 	}
 	r := n.raft.Load()
 	if r == nil {

@@ -146,16 +146,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready."
           description: |-
-            The node has no leader, is behind, cannot vote yet, or its disk is slow or nearly full.
+            The node has no leader, is behind, cannot vote yet, lacks CPU time, or its disk is slow or nearly full.
             `curl --cacert ca.crt https://NODE:8480/readyz` shows which. A new node is not ready until it has received all keys.
       - alert: OncedDiskSlow
         expr: onced_finding{kind="slow_disk"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is slow."
+          summary: "The disk of {{ $labels.instance }} is slow, or the node lacks CPU time."
           description: |-
-            Check the node's disk, and what else uses it. The cluster [avoids the node](docs/troubleshooting.md#a-disk-is-slow) as
+            Check what else uses the disk and the CPU. The cluster [avoids the node](docs/troubleshooting.md#a-disk-is-slow) as
             long as the other nodes are fast.
       - alert: OncedNodeCannotCatchUp
         expr: onced_finding{kind="catch_up"} == 1

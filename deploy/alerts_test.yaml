@@ -488,7 +488,7 @@ tests:
         eval_time: 16m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: slow_disk}
-            exp_annotations: {summary: "The disk of n1 is slow."}
+            exp_annotations: {summary: "The disk of n1 is slow, or the node lacks CPU time."}
       - {alertname: OncedNodeCannotCatchUp, eval_time: 9m, exp_alerts: []}
       - alertname: OncedNodeCannotCatchUp
         eval_time: 16m

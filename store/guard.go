@@ -92,7 +92,7 @@ func (g *guard) watch(doing string) *watchdog {
 		defer w.mu.Unlock()
 		if !w.done {
 			w.timer = g.after(g.limit-g.limit/2, func() {
-				g.trip(fmt.Errorf("%s: the disk has stalled for more than %s", doing, g.limit))
+				g.trip(fmt.Errorf("%s: the disk has stalled for more than %s, or the node lacks CPU time", doing, g.limit))
 			})
 		}
 	})
@@ -108,5 +108,5 @@ func (w *watchdog) stop() {
 
 // slow is called by the file system for an operation that takes longer than the limit.
 func (g *guard) slow(info vfs.DiskSlowInfo) {
-	g.trip(fmt.Errorf("writing %s: the disk has stalled for more than %s", info.Path, g.limit))
+	g.trip(fmt.Errorf("writing %s: the disk has stalled for more than %s, or the node lacks CPU time", info.Path, g.limit))
 }

@@ -190,7 +190,7 @@ func (t *Tracker) supervise(id raft.ServerID, m *member, sending bool, shortage 
 	case shortage != "":
 		t.giveUp(id, m, max(minPause, time.Since(m.since)), shortage)
 	case stalled && (m.copy != nil || m.copied && sending):
-		t.giveUp(id, m, minPause, fmt.Sprintf("it has made no progress for %.0f seconds: check its log, its disk, and its network", stallLimit.Seconds()))
+		t.giveUp(id, m, minPause, fmt.Sprintf("it has made no progress for %.0f seconds: check its log, disk, CPU load, and network", stallLimit.Seconds()))
 	case stalled: // It is down, or its sender no longer asks for the log.
 		m.release()
 	case sending && time.Since(m.reportedAt) >= reportInterval:

@@ -85,6 +85,11 @@ func TestStatusOfEmptyNodes(t *testing.T) {
 				if code != exitFailed || !strings.HasPrefix(stdout, "NO MAJORITY") || !strings.Contains(stdout, "has any data: n1, n2\n") {
 					t.Errorf("%q: exit code %d, stderr %q, stdout\n%s", env, code, stderr, stdout)
 				}
+				for _, advice := range []string{"would run retries again", "#restore-a-backup"} {
+					if strings.Contains(stdout, advice) != lost {
+						t.Errorf("%q: want %q only after a loss, got\n%s", env, advice, stdout)
+					}
+				}
 			}
 		})
 	}
