@@ -210,7 +210,7 @@ func TestInitRefusesBadInput(t *testing.T) {
 		"192.0.2.1 NET2 NET3":          "is not an address of this machine",
 		"NET1 --instance 10":           "out of range",
 		"NET1 --service ../x":          "is not the name of a service",
-		"NET1 --service n2":            "uses the name n2 itself",
+		"NET1 --service n2":            "uses names like n2 itself",
 		"NET1 --backup-bucket https:/": "must be used together",
 		"NET1 --backup-bucket s3://b --backup-credentials ROOT/routes.yaml": "expected https://ENDPOINT/BUCKET",
 		"NET1 --certificates-only --encrypt":                                "writes no settings",
@@ -263,7 +263,8 @@ func TestConnect(t *testing.T) {
 	m.want("setup/payments/gateway.yaml", "  service: payments\n", "# the service\n")
 	const tickets = "connect tickets --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.1"
 	m.refuses(connectGateway, "payments is already connected")
-	m.refuses("connect payments --setup ROOT/setup", "payments is already connected")
+	m.must("connect jobs --setup ROOT/setup")
+	m.refuses("connect jobs --setup ROOT/setup", "jobs is already connected")
 	m.refuses("connect tickets --setup ROOT/setup 10.0.1.1", "needs both --config and the addresses")
 	m.refuses("connect tickets --setup ROOT", "is not a folder that onced init has written")
 	m.refuses(tickets, `payments already uses the name "payment"`)
@@ -279,6 +280,13 @@ func TestConnect(t *testing.T) {
 	if m.read("setup/tickets/gateway-secret") == m.read("setup/payments/gateway-secret") {
 		t.Error("two services have the same secret")
 	}
+	m.edit("setup/n1/tokens", valueOf([]byte(m.read("setup/n1/tokens")), "sha256"), strings.Repeat("0", 64))
+	const changes = `added: ["operator" "jobs" "tickets"], revoked: ["operator"]`
+	if out := m.must("install ROOT/setup/n1"); !strings.Contains(out, changes) {
+		t.Errorf("the output lacks %s:\n%s", changes, out)
+	}
+	m.write("setup/jobs/"+nodeFile, m.read("setup/n1/"+nodeFile))
+	m.refuses("install ROOT/setup/jobs", "would spread their secrets")
 	m.refuses("install ROOT/setup/tickets", "has the files of the service payments")
 
 	m.remove("setup/payments/gateway-secret")

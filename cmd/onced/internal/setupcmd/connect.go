@@ -100,16 +100,18 @@ func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
 	}
 	dir := s.path(c.Service)
 	hasGateway := exists(dir+"/"+gatewayFile) || exists(dir+"/"+secretFile)
-	if hasGateway || (!isNew && c.Config == "" && len(c.Address) == 0) {
+	if hasGateway {
 		return fmt.Errorf("%s is already connected, and %s. To change a route, edit %s/%s, and install the folder again",
 			c.Service, alreadyConnected, dir, gatewayFile)
 	}
 	if (c.Config == "") != (len(c.Address) == 0) {
 		return errors.New("a gateway needs both --config and the addresses of the service's machines")
 	}
+	if !isNew && c.Config == "" {
+		return fmt.Errorf("%s is already connected, and %s is ready for a library; to add a gateway, set --config", c.Service, dir)
+	}
 	if s.hasRoutes(ctx, c.Service) {
-		return fmt.Errorf("the cluster already has routes of %s, and %s. Copy the service's files from one of its machines to %s",
-			c.Service, alreadyConnected, dir)
+		return fmt.Errorf("the cluster already has routes of %s, and %s with the current setup folder", c.Service, alreadyConnected)
 	}
 	return nil
 }
@@ -128,15 +130,18 @@ func (s *setup) hasRoutes(ctx context.Context, service string) bool {
 	return false
 }
 
-var serviceName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_-]{0,39}$`)
+var (
+	serviceName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_-]{0,39}$`)
+	likeNode    = regexp.MustCompile(`^n[0-9]`) // The loops in docs/production.md take such a folder for a node's.
+)
 
 // checkServiceName returns an error unless the name suits a folder, a token, a tenant, and HAProxy.
 func checkServiceName(name string) error {
 	if !serviceName.MatchString(name) {
 		return fmt.Errorf("%.80q is not the name of a service; use a letter, and then up to 39 letters, digits, - and _", name)
 	}
-	if nodeName.MatchString(name) || slices.Contains([]string{"env", "operator", "operator-token", "prometheus"}, name) {
-		return fmt.Errorf("the setup folder uses the name %s itself; choose another for the service", name)
+	if likeNode.MatchString(name) || slices.Contains([]string{"env", "operator", "operator-token", "prometheus"}, name) {
+		return fmt.Errorf("the setup folder uses names like %s itself; choose another for the service", name)
 	}
 	return nil
 }
@@ -154,8 +159,7 @@ func (s *setup) readTokens(f files, service string) error {
 			return fmt.Errorf("%s:%w", path, err)
 		}
 		if slices.ContainsFunc(table.Credentials(), func(c tokens.Credential) bool { return c.Name == service }) {
-			return fmt.Errorf("%s already has a token in %s, and %s. Copy the service's files from one of its machines to %s",
-				service, path, alreadyConnected, s.path(service))
+			return fmt.Errorf("%s already has a token in %s, and %s", service, path, alreadyConnected)
 		}
 		f[n.Name+"/tokens"] = content
 	}

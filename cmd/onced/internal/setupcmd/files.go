@@ -26,6 +26,9 @@ const (
 	secretFile  = "gateway-secret"
 )
 
+// serviceFiles names the content of a service's folder for people.
+const serviceFiles = serviceFile + ", ca.crt, and the files whose names begin with gateway"
+
 // files contains the contents of files by their relative paths. A command collects them first, so that it has written
 // nothing when it refuses.
 type files map[string][]byte

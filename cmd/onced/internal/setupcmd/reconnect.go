@@ -27,7 +27,7 @@ func (c *Reconnect) Run(a *cli.App) error {
 	dir := s.path(c.Service)
 	if !exists(dir + "/" + serviceFile) {
 		return cli.Refuse(fmt.Errorf("%s lacks the service's files, and a new secret or tenant would hide its keys; "+
-			"copy them there from %s on one of its machines", dir, s.layout.SettingsDir()))
+			"from %s on one of its machines, copy %s", dir, s.layout.SettingsDir(), serviceFiles))
 	}
 	old, err := readFolder(dir)
 	if err != nil {

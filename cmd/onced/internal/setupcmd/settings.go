@@ -89,6 +89,8 @@ func (f *folder) identify() (err error) {
 	node, service := f.files[nodeFile], f.files[serviceFile]
 	var installedFile string
 	switch {
+	case service != nil && node != nil:
+		return errors.New("it mixes a node's files with a service's, which would spread their secrets; a service has " + serviceFiles)
 	case service != nil:
 		f.service, f.clusterID = valueOf(service, "# service"), valueOf(service, "ONCED_CLUSTER_ID")
 		installedFile = valueOf(service, "ONCED_CA")

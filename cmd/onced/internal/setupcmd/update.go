@@ -27,6 +27,8 @@ type update struct {
 	changed files
 	kept    []string          // the files that were edited on the machine
 	digests map[string]string // the next content of digestsFile
+	added   []string          // the names of new API tokens
+	revoked []string          // the names of API tokens that stop working
 	moved   bool              // the cluster's ID or its addresses have changed
 	edited  bool              // other settings have changed
 }
@@ -86,10 +88,23 @@ func (u *update) plan(name string, next []byte) error {
 		return fmt.Errorf("%s was edited or written on this machine, and the folder has other changes of it; "+
 			"add this machine's changes to the folder's %s, copy that file over this one, and run the command again", path, name)
 	}
+	if name == "tokens" { // An older copy of the folder can bring back a revoked token.
+		u.added, u.revoked = tokensOnlyIn(next, current), tokensOnlyIn(current, next)
+	}
 	if !bytes.Equal(next, current) {
 		u.changed[name] = next
 	}
 	return nil
+}
+
+// tokensOnlyIn returns the last word, which is the name, of each token in a file that the other file lacks.
+func tokensOnlyIn(file, other []byte) (names []string) {
+	for _, line := range textfile.Lines(file) {
+		if words := strings.Fields(line); len(words) > 0 && !bytes.Contains(other, []byte(words[0])) {
+			names = append(names, words[len(words)-1])
+		}
+	}
+	return names
 }
 
 // apply lets only root write the files, and only the group of o read their secrets.
@@ -123,6 +138,9 @@ func (u *update) print(w io.Writer) {
 		fmt.Fprintf(w, "%s is up to date.\n", u.dir)
 	} else {
 		fmt.Fprintf(w, "Installed in %s: %s.\n", u.dir, strings.Join(u.changed.names(), ", "))
+	}
+	if len(u.added)+len(u.revoked) > 0 {
+		fmt.Fprintf(w, "API tokens added: %q, revoked: %q.\n", u.added, u.revoked)
 	}
 	if len(u.kept) > 0 {
 		fmt.Fprintf(w, "Kept this machine's edits of %s. Copy them to the setup folder too, or a new machine will lack them.\n", strings.Join(u.kept, ", "))
