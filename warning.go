@@ -5,10 +5,11 @@ import (
 	"fmt"
 )
 
-// Warning describes a way in which a service has less protection than its code asks for, or a route that refuses new keys.
+// Warning describes a way in which a service has less protection than its code asks for, a route that refuses new keys,
+// or a certificate that callers may reject.
 type Warning struct {
-	Kind    string `json:"kind"`    // pattern, transaction, hook, result, or breaker; later clients can send others
-	Subject string `json:"subject"` // the pattern, the function, the framework, the step, or the route
+	Kind    string `json:"kind"`    // pattern, transaction, hook, result, breaker, issuer, or node_certificate; later clients can send others
+	Subject string `json:"subject"` // the pattern, the function, the framework, the step, the route, the node, or the gateway
 }
 
 var warningTexts = map[string]string{
@@ -22,17 +23,22 @@ var warningTexts = map[string]string{
 		"or an operator: return a small, plain value, such as an ID",
 }
 
-const breakerWarning = "the circuit breaker of %q has refused new keys in the last minute, because your service failed or fell behind for at least one account; " +
-	"it lets them through again by itself; see docs/gateway.md#when-your-service-fails"
+// serverWarningTexts explains the warnings of gateways and nodes.
+var serverWarningTexts = map[string]string{
+	"breaker": "the circuit breaker of %q has refused new keys in the last minute, because your service failed or fell behind for at least one account; " +
+		"it lets them through again by itself; see docs/gateway.md#when-your-service-fails",
+	"issuer": "the API certificate of %q got a new issuer in the last 24 hours, so callers that do not trust it cannot reconnect: " +
+		"check their ca before you restart anything; see docs/rotation.md#replace-a-ca",
+	"node_certificate": "the gateway %q rejects the certificate of a node, so it cannot open new connections: " +
+		"before you restart anything, do what its log says",
+}
 
 // explainWarnings returns the hints for the warnings. They do not affect Health, because any client can send one.
 func (s *ClusterStatus) explainWarnings() (hints []string) {
 	for _, w := range s.Warnings {
 		text := cmp.Or(warningTexts[w.Kind], "a middleware warns about %q, and the log of its service says why")
 		text += "; see docs/middleware.md#warnings"
-		if w.Kind == "breaker" {
-			text = breakerWarning
-		}
+		text = cmp.Or(serverWarningTexts[w.Kind], text)
 		hints = append(hints, HintWarning+fmt.Sprintf(text, w.Subject))
 	}
 	return hints

@@ -34,6 +34,15 @@ groups:
           description: |-
             If the cluster is healthy, a standalone gateway cannot reach it, or its API token was revoked.
             `curl http://GATEWAY:8482/readyz` shows the reason.
+      - alert: OncedGatewayRejectsCertificate
+        expr: onced_finding{kind="node_certificate"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot open new connections to a node."
+          description: |-
+            **Restart nothing**, because only the open connections work. The gateway's log says what is wrong with the node's
+            certificate. Correct the certificate or the gateway's `ca`, and send SIGHUP.
       - alert: OncedDiskAlmostFull
         expr: onced_disk_free_bytes < 2 * onced_disk_floor_bytes
         for: 5m
@@ -81,8 +90,7 @@ groups:
         annotations:
           summary: "A route responds with 503, because its settings would hide live keys."
           description: |-
-            A gateway runs with settings that would hide live keys, or that an operator has replaced. `onced status` names
-            the route and the option. [Undo or accept the change](docs/changes.md#if-a-change-is-refused).
+            `onced status` names the route and the option. [Undo or accept the change](docs/changes.md#if-a-change-is-refused).
       - alert: OncedRouteUnguarded
         expr: max by (namespace, job) (onced_unguarded_routes or onced_finding{kind="old_gateway"}) > 0
         for: 2m
@@ -90,9 +98,8 @@ groups:
         annotations:
           summary: "Some gateways run a route without its guard."
           description: |-
-            An order can be paid twice, because some gateways lack a guard that others have. Either they have lacked it for
-            15 minutes and log an error, or they run a release without guards. `onced status` names the route.
-            [Give all gateways the guard](docs/changes.md#guards).
+            An order can be paid twice. `onced status` names the route. [Give all gateways the guard](docs/changes.md#guards),
+            and upgrade those whose release has no guards.
       - alert: OncedReloadRefused
         expr: max by (namespace, job) (onced_refused_routes{refused="reload"}) > 0
         for: 10m
@@ -100,8 +107,7 @@ groups:
         annotations:
           summary: "A gateway keeps its old settings, because the new ones would hide live keys."
           description: |-
-            The gateway still works with its old settings, but after a restart, the route responds with `503`.
-            [Undo or accept the change](docs/changes.md#if-a-change-is-refused).
+            After a restart, the route responds with `503`. [Undo or accept the change](docs/changes.md#if-a-change-is-refused).
       - alert: OncedGapOpen
         expr: max by (namespace, job) (onced_gap_open) == 1
         labels: {severity: warning}
@@ -117,7 +123,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond."
           description: |-
-            A cluster of three nodes cannot tolerate a second failure.
             [Start the node](docs/troubleshooting.md#a-node-does-not-start). If it is running, check the API token that
             Prometheus uses.
       - alert: OncedNodeMissing
@@ -127,9 +132,8 @@ groups:
         annotations:
           summary: "The cluster has more voters than Prometheus has targets."
           description: |-
-            Prometheus has no target for one of the voting nodes. On Kubernetes, the usual cause is a pod that cannot be
-            scheduled. Find the node with `onced status`. Start it, [replace it](docs/cluster.md#replace-a-node), or add it
-            to the scrape job.
+            Find the node with `onced status`. Start it, [replace it](docs/cluster.md#replace-a-node), or add it to the scrape job.
+            On Kubernetes, the usual cause is a pod that cannot be scheduled.
       - alert: OncedTooFewVoters
         expr: max by (namespace, job) (onced_voters > 0) < 3
         for: 30m
@@ -146,8 +150,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready."
           description: |-
-            The node has no leader, is behind, cannot vote yet, or its disk is slow or nearly full.
-            `curl --cacert ca.crt https://NODE:8480/readyz` shows which. A new node is not ready until it has received all keys.
+            `curl --cacert ca.crt https://NODE:8480/readyz` shows why. A new node is not ready until it has received all keys.
       - alert: OncedDiskSlow
         expr: onced_finding{kind="slow_disk"} == 1
         for: 1m
@@ -163,8 +166,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot bring a member up to date."
           description: |-
-            The leader has given up on a member that is [catching up](docs/cluster.md#how-a-node-catches-up), or the
-            member's disk is too small. `onced status` says why, and what to do.
+            `onced status` says why the member cannot [catch up](docs/cluster.md#how-a-node-catches-up), and what to do.
       - alert: OncedNodeMoved
         expr: onced_finding{kind="moved_node"} == 1
         for: 5m
@@ -172,8 +174,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports a member at the wrong address."
           description: |-
-            A node runs at another address than the cluster has recorded for it. `onced status` names both addresses.
-            Correct the settings, or [move the node](docs/cluster.md#move-nodes).
+            `onced status` names both addresses. Correct the settings, or [move the node](docs/cluster.md#move-nodes).
       - alert: OncedGatewayNodeList
         expr: onced_finding{kind="node_list"} == 1
         for: 5m
@@ -199,8 +200,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses tokens that nobody has confirmed after a restore."
           description: |-
-            A restore or a recovery has suspended the API tokens that the cluster stores, so calls with them get `503`.
-            [Revoke or confirm](docs/security.md#after-a-restore) each token.
+            Calls with these tokens get `503`. [Revoke or confirm](docs/security.md#after-a-restore) each token.
       - alert: OncedEncryptionKeyMissing
         expr: onced_finding{kind="missing_key"} == 1
         for: 5m
@@ -228,9 +228,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot remove old data from its files."
           description: |-
-            The node cannot [purge](docs/erasure.md#when-the-bytes-leave-the-disk) erased or expired data, or rewrite its
-            files with the cluster's encryption key. `onced status` names the cause, which is usually a full disk. The node
-            keeps trying.
+            `onced status` says why the node cannot [purge](docs/erasure.md#when-the-bytes-leave-the-disk) or encrypt its files. The
+            usual cause is a full disk. The node keeps trying.
       - alert: OncedAuthorizeFailing
         expr: onced_finding{kind="authorize"} == 1
         for: 5m
@@ -238,9 +237,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot find out who its callers are."
           description: |-
-            The routes with [`authorize`](docs/authorize.md#what-the-endpoint-must-respond) respond with `503`, because the
-            last calls to their endpoint have failed. `onced status`, or the log of a standalone gateway, shows the error.
-            Correct the endpoint or the setting.
+            The routes with [`authorize`](docs/authorize.md#what-the-endpoint-must-respond) respond with `503`. `onced status`, or
+            the log of a standalone gateway, shows the error. Correct the endpoint or the setting.
       - alert: OncedJWTKeys
         expr: onced_finding{kind="jwt_keys"} == 1
         for: 5m
@@ -248,10 +246,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot fetch the keys of the identity provider."
           description: |-
-            The gateway cannot fetch the [keys in `jwt_keys`](docs/authorize.md#keys-of-the-issuer), so requests whose JWT is
-            signed with a new key get `503`. The gateway's log names the cause. Correct the URL and send SIGHUP, or restore
-            the gateway's access to the identity provider. Do not restart the gateway before that, because it would lose the
-            keys that it knows.
+            Requests whose JWT is signed with a [new key](docs/authorize.md#keys-of-the-issuer) get `503`. The gateway's log names
+            the cause. Correct `jwt_keys` and send SIGHUP, or restore access to the provider. Do not restart the gateway before
+            that, because it would lose the keys that it knows.
       - alert: OncedNotificationsFailing
         expr: onced_finding{kind="notifications"} == 1
         for: 5m
@@ -259,8 +256,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot deliver notifications about unknown outcomes."
           description: |-
-            Nobody is [notified](docs/monitoring.md#notifications) of unknown outcomes. `onced status` shows the error. Start the
-            receiver, or correct its URL or secret. The events are kept until the receiver accepts them.
+            `onced status` shows the error. Start the [receiver](docs/monitoring.md#notifications), or correct its URL or secret.
+            The events are kept until it accepts them.
       - alert: OncedNotificationsOff
         expr: onced_notifications_enabled == 0 and on (namespace, job) onced_notifications_enabled == 1
         for: 15m
@@ -322,8 +319,8 @@ groups:
         annotations:
           summary: "Lookups of {{ $labels.route }} do not settle outcomes."
           description: |-
-            Your service did not respond to a lookup as [expected](docs/lookups.md). For the reason, search the gateway's
-            log for `the lookup did not settle the outcome`.
+            Your service did not respond as [expected](docs/lookups.md). Search the gateway's log for
+            `the lookup did not settle the outcome`.
       - alert: OncedReplaysDiffer
         # The second line finds the first event, which creates the time series.
         expr: |
@@ -333,9 +330,8 @@ groups:
         annotations:
           summary: "Requests of {{ $labels.route }} did not run, although they differ from the first one with their key."
           description: |-
-            A request was replayed, although it differs from the first one in a part that
-            [`only_fields`](docs/routes.md#fingerprints) leaves out. The gateway's log names its key. If the request was
-            another operation, run it by hand, and add the part that differs to `key_from`. If the difference is harmless,
+            They differ in a part that [`only_fields`](docs/routes.md#fingerprints) leaves out. The gateway's log names their keys.
+            If a request was another operation, run it by hand, and add that part to `key_from`. If the difference is harmless,
             use `ignore_fields` instead.
       - alert: OncedResponsesLost
         # The second line finds the first event, which creates the time series.
@@ -346,8 +342,8 @@ groups:
         annotations:
           summary: "Large responses cannot be stored or replayed."
           description: |-
-            A large response could not be stored or read. The operation does not run again, but a retry does not receive the
-            body. Check the [bucket or directory](docs/routes.md#large-responses), and the gateway's log.
+            The operation does not run again, but a retry does not receive the body. Check the
+            [bucket or directory](docs/routes.md#large-responses), and the gateway's log.
       - alert: OncedWritesSlow
         expr: histogram_quantile(0.9, sum by (namespace, job, le) (rate(onced_write_duration_seconds_bucket[5m]))) > 0.2
         for: 10m
@@ -364,8 +360,7 @@ groups:
         annotations:
           summary: "The cluster elects new leaders repeatedly."
           description: |-
-            Each election delays requests. Look for slow disks, a lossy network, or too little CPU time. As a last resort,
-            raise `election_timeout` on all nodes.
+            Look for slow disks, a lossy network, or too little CPU time. As a last resort, raise `election_timeout` on all nodes.
       - alert: OncedDiskFillsUp
         expr: predict_linear(onced_disk_free_bytes[6h], 24 * 3600) < onced_disk_floor_bytes
         for: 1h
@@ -373,8 +368,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day."
           description: |-
-            All nodes store the same keys, so their disks can fill up at the same time. Add
-            [disk space](docs/cluster.md#size-the-machines). A shorter `retention` helps only later, because stored keys keep theirs.
+            Add [disk space](docs/cluster.md#size-the-machines) on all nodes. A shorter `retention` helps only later, because stored
+            keys keep theirs.
       - alert: OncedBackupOld
         expr: min by (namespace, job) (onced_backup_age_seconds) > 2 * max by (namespace, job) (onced_backup_interval_seconds)
         for: 10m
@@ -390,8 +385,7 @@ groups:
         annotations:
           summary: "A scheduled backup failed on {{ $labels.instance }}."
           description: |-
-            The node's log shows the reason, usually a full destination or expired credentials. With a long
-            `backup_interval`, this alert fires long before `OncedBackupOld`.
+            The node's log shows the reason, usually a full destination or expired credentials.
       - alert: OncedCertificateExpires
         # onced status has the same rule.
         expr: |
@@ -401,8 +395,7 @@ groups:
         annotations:
           summary: "The certificate in {{ $labels.setting }} of {{ $labels.instance }} expires soon or has expired."
           description: |-
-            Replace the file that the `setting` label names, and send SIGHUP. The alert continues until the process has
-            loaded the new certificate.
+            [Renew the certificate](docs/rotation.md#renew-a-certificate), and send SIGHUP.
       - alert: OncedUpgradeUnfinished
         expr: |
           max by (namespace, job) (onced_feature_level_supported) > max by (namespace, job) (onced_feature_level)
@@ -412,6 +405,4 @@ groups:
         annotations:
           summary: "An upgrade began more than a day ago and is not finished."
           description: |-
-            It is safe to run different releases together, but the cluster may refuse new features.
-            [Finish the upgrade](docs/upgrade.md), and remove members that are gone for good. If you keep an old node on
-            purpose, silence the alert.
+            The cluster may refuse new features. [Finish the upgrade](docs/upgrade.md), and remove members that are gone for good.

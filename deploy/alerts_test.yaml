@@ -461,6 +461,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="old_bytes"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="authorize"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="jwt_keys"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="node_certificate"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="stray_node"}', values: 0x9 1x9}
@@ -537,6 +538,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: jwt_keys}
             exp_annotations: {summary: "n1 cannot fetch the keys of the identity provider."}
+      - {alertname: OncedGatewayRejectsCertificate, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedGatewayRejectsCertificate
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: node_certificate}
+            exp_annotations: {summary: "n1 cannot open new connections to a node."}
       - {alertname: OncedGatewayNodeList, eval_time: 9m, exp_alerts: []}
       - alertname: OncedGatewayNodeList
         eval_time: 16m

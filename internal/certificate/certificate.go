@@ -130,6 +130,9 @@ func (p *Pair) Reload() error {
 // Leaf returns the certificate without those of its authorities.
 func (p *Pair) Leaf() *x509.Certificate { return p.current.Load().Leaf }
 
+// Chain returns the certificate with those of its authorities. It must not be modified.
+func (p *Pair) Chain() *tls.Certificate { return p.current.Load() }
+
 // Config returns the TLS configuration of a server.
 func (p *Pair) Config() *tls.Config {
 	return &tls.Config{

@@ -20,6 +20,10 @@ const (
 	Other = "other"
 	// LostResult is the kind of warning that a node adds itself. Nothing repeats it, so it lasts as long as the counts.
 	LostResult = "result"
+	// NewIssuer is the kind of warning that a node adds after a reload has changed the issuer of its API certificate.
+	NewIssuer = "issuer"
+	// NodeCertificate is the kind of the finding and of the warning of a gateway that rejects the certificate of a node.
+	NodeCertificate = "node_certificate"
 
 	maxRoutes   = 200
 	maxRequests = 50
@@ -99,7 +103,12 @@ func (s *Store) expire() time.Time {
 		maps.DeleteFunc(t, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= window })
 	}
 	maps.DeleteFunc(s.reloads, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= silence })
-	maps.DeleteFunc(s.warnings, func(_ onced.Warning, at time.Time) bool { return now.Sub(at) >= silence })
+	maps.DeleteFunc(s.warnings, func(w onced.Warning, at time.Time) bool {
+		if w.Kind == NewIssuer { // Nothing repeats it.
+			return now.Sub(at) >= window
+		}
+		return now.Sub(at) >= silence
+	})
 	return now
 }
 

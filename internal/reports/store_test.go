@@ -109,3 +109,18 @@ func TestWarningOfALostResultLastsADay(t *testing.T) {
 		}
 	})
 }
+
+func TestWarningOfANewIssuerLastsADay(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		var node Store
+		_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: NewIssuer, Subject: "n1"}}})
+		time.Sleep(window - time.Second)
+		if got := node.Recent().Warnings; len(got) != 1 {
+			t.Errorf("got %v before the day has ended", got)
+		}
+		time.Sleep(time.Second)
+		if got := node.Recent().Warnings; len(got) != 0 {
+			t.Errorf("got %v after a day", got)
+		}
+	})
+}

@@ -2,11 +2,15 @@
 //
 // A list is wrong if an address belongs to another cluster, or if it covers no majority of the members. Every working
 // cluster has a majority, so only a list that covers one is sure to contain a working node.
+//
+// Each check opens new connections, so it also finds the certificates that the gateway would reject after a restart.
 package nodelist
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -40,6 +44,7 @@ type address struct {
 	members int      // the largest number that they have reported
 	foreign string   // describes a node of another cluster that has responded
 	unnamed bool     // something has responded without its name, such as a node of an earlier release
+	invalid error    // why its certificate was rejected
 
 	// These fields outlast the time in which the address does not respond.
 	last     string // the name in its latest response
@@ -84,6 +89,21 @@ func (c *Checker) Check(ctx context.Context, cluster string) (problem string, se
 	return c.coverage(c.members(ctx, c.addresses[i].url, cluster)), true
 }
 
+// CertificateProblem describes the certificates that the latest Check has rejected, or returns "" if there were none.
+func (c *Checker) CertificateProblem() string {
+	var rejected []string
+	for _, a := range c.addresses {
+		if a.invalid != nil {
+			rejected = append(rejected, fmt.Sprintf("%s (%v)", a.url, a.invalid))
+		}
+	}
+	if len(rejected) == 0 {
+		return ""
+	}
+	return "this gateway cannot open new connections to " + strings.Join(rejected, ", ") + ": before you restart anything, " +
+		"add the node's authority to the gateway's ca, or give the node a valid certificate for that address, and send SIGHUP"
+}
+
 // sample calls each address several times, or until it does not respond.
 func (c *Checker) sample(ctx context.Context, cluster string, times int) {
 	var calls sync.WaitGroup
@@ -91,6 +111,10 @@ func (c *Checker) sample(ctx context.Context, cluster string, times int) {
 		calls.Go(func() {
 			for range times {
 				response, err := c.get(ctx, a.url+"/healthz", "")
+				if rejection, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+					a.invalid = rejection.Err
+					a.unnamed = true // It can be any member, so the list may be complete.
+				}
 				if err != nil {
 					return
 				}

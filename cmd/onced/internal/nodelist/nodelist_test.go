@@ -1,6 +1,8 @@
 package nodelist
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,7 +19,7 @@ import (
 // network is a state of a cluster, as the gateway sees it.
 type network struct {
 	// hosts has the nodes that respond at each address in turn. "old" runs an earlier release, "stray" has its own
-	// cluster, and "503" is a proxy without nodes.
+	// cluster, "503" is a proxy without nodes, and "untrusted" has a certificate of another authority.
 	hosts   map[string]string
 	members string // a name can end with :down or :learner
 
@@ -41,6 +43,8 @@ func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	switch name := names[n.calls[r.URL.Host]%len(names)]; name {
 	case "old":
+	case "untrusted":
+		return nil, &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}
 	case "503":
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case "stray":
@@ -81,6 +85,7 @@ func TestCheck(t *testing.T) {
 		{"a load balancer with a favorite", "lb", nil, hosts{"lb": "a"}, "a b c", ""},
 		{"two load balancers", "x y", nil, hosts{"x": "a b", "y": "a b"}, "a b c d e", ""},
 		{"an earlier release", "a b c", nil, hosts{"a": "a", "b": "old", "c": "old"}, "a b c", ""},
+		{"two are not trusted", "a b c", nil, hosts{"a": "a", "b": "untrusted", "c": "untrusted"}, "a b c", ""},
 		{"another cluster", "a b c", all, hosts{"a": "a", "b": "b", "c": "stray"}, "a b c", "node stray at http://c belongs to another cluster, theirs"},
 		{"another cluster behind a load balancer", "lb", nil, hosts{"lb": "a b stray"}, "a b c", "belongs to another cluster"},
 	} {
@@ -96,6 +101,19 @@ func TestCheck(t *testing.T) {
 		n.hosts, n.members = c.hosts, c.members
 		if got, _ := checker.Check(t.Context(), "ours"); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestCertificateProblem(t *testing.T) {
+	const rejected = "http://b (x509: certificate signed by unknown authority)"
+	n := &network{members: "a b c", calls: map[string]int{}}
+	checker := New([]string{"http://a", "http://b"}, n, func() string { return "" })
+	for _, step := range []struct{ b, want string }{{"untrusted", rejected}, {"", ""}, {"untrusted", rejected}, {"b", ""}} {
+		n.hosts = map[string]string{"a": "a", "b": step.b}
+		checker.Check(t.Context(), "ours")
+		if got := checker.CertificateProblem(); !strings.Contains(got, step.want) || (got == "") != (step.want == "") {
+			t.Errorf("b is %q: got %q, want %q", step.b, got, step.want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/nodelist"
+	"github.com/onced/onced/internal/reports"
 )
 
 const (
@@ -15,7 +16,7 @@ const (
 	listConfirmation = time.Second
 )
 
-// watchNodeList keeps the finding about the list of nodes up to date until the context ends.
+// watchNodeList keeps the findings about the list of nodes and their certificates up to date until the context ends.
 func (g *standaloneGateway) watchNodeList(ctx context.Context) {
 	list := nodelist.New(g.settings.NodeList, g.newTransport(), func() string { return *g.token.Load() })
 	reported, confirming := false, false
@@ -24,6 +25,7 @@ func (g *standaloneGateway) watchNodeList(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		g.findings.Set(reports.NodeCertificate, list.CertificateProblem())
 		pause := listInterval
 		confirming = seen && reported != (problem != "") && !confirming
 		if confirming {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"os"
@@ -13,7 +14,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -100,13 +103,24 @@ func (s *nodeServer) reloadCertificate() (ok bool) {
 	if s.certificate == nil {
 		return true
 	}
+	old := s.certificate.Chain()
 	if err := s.certificate.Reload(); err != nil {
 		s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
 		return false
 	}
 	s.log.Info("reloaded the API certificate")
 	s.warnCertificate()
+	if certificate.NeedsOtherAuthority(old, s.certificate.Chain()) {
+		s.warnNewIssuer()
+	}
 	return true
+}
+
+// warnNewIssuer sets no finding, because the node cannot know whether its callers already trust the issuer.
+func (s *nodeServer) warnNewIssuer() {
+	s.log.Warn("http_tls_cert has a new issuer: add it to the ca of all callers before you restart anything", "issuer", s.certificate.Leaf().Issuer)
+	warning := onced.Warning{Kind: reports.NewIssuer, Subject: s.settings.NodeID}
+	_ = s.reports.Report(context.Background(), onced.Report{Warnings: []onced.Warning{warning}}) // It cannot fail.
 }
 
 func (s *nodeServer) warnCertificate() {

@@ -1,6 +1,9 @@
 package server
 
 import (
+	"fmt"
+	"os"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/reports"
 )
@@ -19,4 +22,26 @@ func (s *nodeServer) totalCounts() onced.Reported {
 		return reports.Sum(s.reports.Totals())
 	}
 	return reports.Sum(s.reports.Totals(), s.gateway.TotalCounts())
+}
+
+// totalCounts returns what the gateway sends to its cluster. A rejected certificate is a warning, because nodes of earlier
+// releases accept any kind of warning, but no new field.
+func (g *standaloneGateway) totalCounts() onced.Reported {
+	totals := g.gateway.TotalCounts()
+	if name := g.nameIf(reports.NodeCertificate); name != "" {
+		totals.Warnings = append(totals.Warnings, onced.Warning{Kind: reports.NodeCertificate, Subject: name})
+	}
+	return totals
+}
+
+// failedReload returns the name of the gateway while its last reload has failed, and otherwise "".
+func (g *standaloneGateway) failedReload() string { return g.nameIf(onced.FindingReloadFailed) }
+
+// nameIf returns the name of the gateway while it has a finding of the given kind, and otherwise "".
+func (g *standaloneGateway) nameIf(kind onced.FindingKind) string {
+	if !(onced.MemberInfo{Findings: g.findings.List()}).Reports(kind) {
+		return ""
+	}
+	machine, _ := os.Hostname() // The address is also useful without it.
+	return fmt.Sprintf("%.100s on %.100s", g.gatewayURL(), machine)
 }

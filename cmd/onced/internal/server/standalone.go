@@ -153,7 +153,7 @@ func (g *standaloneGateway) work(ctx context.Context) (wait func()) {
 		g.logReadiness(ctx)
 		g.watchNodeList(ctx)
 	})
-	g.reports = &reports.Sender{To: g.cluster, Totals: g.gateway.TotalCounts, FailedReload: g.failedReload}
+	g.reports = &reports.Sender{To: g.cluster, Totals: g.totalCounts, FailedReload: g.failedReload}
 	check.Go(func() { g.reports.Run(ctx) })
 	return check.Wait
 }
@@ -221,15 +221,6 @@ func (g *standaloneGateway) reload() {
 	if tokenRead && g.settings.TokenFile != "" {
 		g.logReadiness(context.Background())
 	}
-}
-
-// failedReload returns the name of the gateway while its last reload has failed, and otherwise "".
-func (g *standaloneGateway) failedReload() string {
-	if !(onced.MemberInfo{Findings: g.findings.List()}).Reports(onced.FindingReloadFailed) {
-		return ""
-	}
-	machine, _ := os.Hostname() // The address is also useful without it.
-	return fmt.Sprintf("%.100s on %.100s", g.gatewayURL(), machine)
 }
 
 // reloadToken does not depend on the other settings, like nodeServer.reloadTokens.
