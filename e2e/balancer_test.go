@@ -22,13 +22,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
-// subnet stands for the network of the recipes, in which all machines use the same ports. The machine 10.0.0.N is
-// 127.0.0.1N, and the load balancer is 127.0.0.1.
+// subnet stands for the network of the recipes, in which all machines use the same ports. The machines 10.0.0.N and
+// 10.0.1.N are 127.0.0.1N, and the load balancer is 127.0.0.1.
 type subnet struct{ gatewayPort, apiPort string }
 
 func newSubnet(t *testing.T) subnet {
@@ -67,6 +68,10 @@ type balancer struct {
 	t            *testing.T
 	dir          string
 	gateway, api string // HOST:PORT
+
+	// Only deploy/haproxy.cfg has TLS. The tests add gateway to its frontend, for their clients without TLS.
+	site      string // HOST:PORT
+	authority *certtest.Authority
 }
 
 func newBalancer(t *testing.T, gateway string) *balancer {
@@ -106,8 +111,8 @@ func (b *balancer) start(config string, command ...string) {
 }
 
 // startHAProxy runs a configuration with the addresses of the subnet, the cluster of its first machine, and a socket for
-// statistics.
-func (s subnet) startHAProxy(t *testing.T, config string) *balancer {
+// statistics. Without env, it offers the API, and 127.0.0.1 is the authentication proxy.
+func (s subnet) startHAProxy(t *testing.T, config string, env ...string) *balancer {
 	t.Helper()
 	b := newBalancer(t, "127.0.0.1"+s.gatewayPort)
 	b.api = "127.0.0.1" + s.apiPort
@@ -118,11 +123,29 @@ func (s subnet) startHAProxy(t *testing.T, config string) *balancer {
 			b.Env = []string{"ONCED_CLUSTER_ID=" + id}
 		}
 	}
-	config = strings.NewReplacer("bind :8080", "bind "+b.gateway, "bind :8480", "bind "+b.api, "10.0.0.", "127.0.0.1",
-		":8080", s.gatewayPort, ":8480", s.apiPort, "port 8480", "port "+s.apiPort[1:], "port 8482", "port "+s.apiPort[1:],
-		"port 8080", "port "+s.gatewayPort[1:]).Replace(config)
-	b.start("global\n\tmaxconn 200\n\tstats socket "+b.dir+"/stats\n"+config, "haproxy", "-db", "-f", b.dir+"/lb.conf")
+	if env == nil {
+		env = []string{"ONCED_API=yes", "ONCED_AUTH_PROXY=127.0.0.1"}
+	}
+	b.Env = append(b.Env, env...)
+	b.site, b.authority = unusedAddr(t), certtest.New(t)
+	b.authority.Issue(t, b.dir+"/site.pem", b.dir+"/site.pem.key", "site", time.Now().Add(time.Hour))
+	config = strings.NewReplacer(
+		"bind :8080", "bind "+b.gateway, "bind :8480", "bind "+b.api, "bind :443", "bind "+b.gateway+"\n\tbind "+b.site,
+		"10.0.0.", "127.0.0.1", "10.0.1.", "127.0.0.1", "/etc/haproxy", b.dir,
+		":8080", s.gatewayPort, "port 8080", "port "+s.gatewayPort[1:],
+		":8480", s.apiPort, "port 8480", "port "+s.apiPort[1:], "port 8482", "port "+s.apiPort[1:],
+	).Replace(config)
+	command := []string{"haproxy", "-db", "-f", b.dir + "/lb.conf"}
+	if strings.Contains(config, "timeout client") { // Without timeouts, HAProxy always warns.
+		command = append(command, "-dW")
+	}
+	b.start("global\n\tmaxconn 200\n\tstats socket "+b.dir+"/stats\n"+config, command...)
 	return b
+}
+
+// recipeForNodes returns deploy/haproxy.cfg for gateways inside the nodes, whose servers have the names of the nodes.
+func recipeForNodes(t *testing.T) string {
+	return strings.NewReplacer("server g", "server n", "-ready/g", "-ready/n", "-live/g", "-live/n").Replace(recipe(t, "deploy/haproxy.cfg"))
 }
 
 // awaitServers waits until exactly these servers of a backend of HAProxy are up and have passed their last check.
@@ -178,9 +201,15 @@ func (c *cluster) launchGateway(g *nodes.Node, u *upstream, urls []string, flags
 	if g.API == "" {
 		g.API, g.Gateway = unusedAddr(c.t), unusedAddr(c.t)
 	}
-	file := filepath.Join(c.dir, g.Name)
 	block := gatewaySettings(g.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
 	block["tenant"] = "single"
+	return c.launchGatewayWith(g, block, urls, flags...)
+}
+
+// launchGatewayWith is like launchGateway, for any gateway block.
+func (c *cluster) launchGatewayWith(g *nodes.Node, block nodes.Settings, urls []string, flags ...string) *nodes.Node {
+	c.t.Helper()
+	file := filepath.Join(c.dir, g.Name)
 	settings, err := yaml.Marshal(nodes.Settings{"nodes": strings.Join(urls, ","), "http_addr": g.API, "gateway": block})
 	c.must(err)
 	c.must(os.WriteFile(file+".yaml", settings, 0o600))
@@ -263,7 +292,7 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 		n.Settings["request_timeout"], n.Env = "3s", []string{"ONCED_SHUTDOWN_DELAY=1h"}
 		n.Settings["gateway"] = gatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
 	})
-	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+	b := s.startHAProxy(t, recipeForNodes(t))
 	b.awaitServers("api-ready", "n1", "n2", "n3")
 	c.must(chargeOnce(u, b.gateway, "/before"))
 
@@ -306,7 +335,7 @@ func TestHAProxyAvoidsGatewayOfRebuiltNode(t *testing.T) {
 		s.place(n)
 		n.Settings["gateway"] = gatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
 	})
-	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+	b := s.startHAProxy(t, recipeForNodes(t))
 	c.must(chargeOnce(u, b.gateway, "/before"))
 
 	rebuilt := c.Except(c.leader())[0]
@@ -341,10 +370,9 @@ func TestHAProxyPrefersReadyGateways(t *testing.T) {
 	lonely := &nodes.Node{Name: "g3"}
 	s.place(lonely)
 	c.launchGateway(lonely, u, []string{"http://" + unusedAddr(t)})
-	config, _, _ := strings.Cut(recipe(t, "deploy/haproxy.cfg"), "frontend api")
-	b := s.startHAProxy(t, config)
-	b.awaitServers("gateway-live", "n1", "n2", "n3")
-	b.awaitServers("gateway-ready", "n1", "n2")
+	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+	b.awaitServers("gateway-live", "g1", "g2", "g3")
+	b.awaitServers("gateway-ready", "g1", "g2")
 	for i := range 6 {
 		c.must(chargeOnce(u, b.gateway, fmt.Sprint("/", i)))
 	}
@@ -360,10 +388,9 @@ func TestHAProxyAvoidsGatewayOfOtherCluster(t *testing.T) {
 	other.start()
 	s.place(stray)
 	awaitCheck(t, other.launchGateway(stray, u, other.URLs()), "/readyz", "")
-	config, _, _ := strings.Cut(recipe(t, "deploy/haproxy.cfg"), "frontend api")
-	b := s.startHAProxy(t, config)
-	b.awaitServers("gateway-ready", "n1", "n2")
-	b.awaitServers("gateway-live", "n1", "n2")
+	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+	b.awaitServers("gateway-ready", "g1", "g2")
+	b.awaitServers("gateway-live", "g1", "g2")
 	for range 6 {
 		c.must(chargeOnce(u, b.gateway, "/retried"))
 	}
@@ -455,18 +482,18 @@ func TestRecipesDeliverOnce(t *testing.T) {
 					}
 				}
 			}
-			leave(t, u, fronts[0])
+			leave(t, u, http.DefaultClient, "http://"+fronts[0])
 		})
 	}
 }
 
 // leave verifies that a gateway learns when its client has left, so that it can drop a delayed request.
-func leave(t *testing.T, u *upstream, front string) {
+func leave(t *testing.T, u *upstream, client *http.Client, url string) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+front+"/left", strings.NewReader("{}"))
+	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, url+"/left", strings.NewReader("{}"))
 	go func() {
-		if response, err := http.DefaultClient.Do(r); err == nil {
+		if response, err := client.Do(r); err == nil {
 			response.Body.Close()
 		}
 	}()

@@ -13,11 +13,12 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// grpcCaller takes an address, and pairs of a method and a key. It prints the status of each call.
+// grpcCaller takes an address, a CA file, and pairs of a method and a key. It prints the status of each call.
 const grpcCaller = `
 import sys, grpc
-channel = grpc.insecure_channel(sys.argv[1], [("grpc.enable_http_proxy", 0)])
-for method, key in zip(sys.argv[2::2], sys.argv[3::2]):
+credentials = grpc.ssl_channel_credentials(open(sys.argv[2], "rb").read())
+channel = grpc.secure_channel(sys.argv[1], credentials, [("grpc.enable_http_proxy", 0)])
+for method, key in zip(sys.argv[3::2], sys.argv[4::2]):
     call = channel.unary_unary(method).future(b"1299 EUR", metadata=[("idempotency-key", key)] if key else [], timeout=60)
     print(call.code().name)`
 
@@ -56,18 +57,18 @@ func TestHAProxyKeepsGRPCStatus(t *testing.T) {
 	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
 	wantStatuses := func(want string, calls ...string) {
 		t.Helper()
-		cmd := exec.CommandContext(t.Context(), "python3", append([]string{"-c", grpcCaller, b.gateway}, calls...)...)
+		cmd := exec.CommandContext(t.Context(), "python3", append([]string{"-c", grpcCaller, b.site, b.authority.File}, calls...)...)
 		if out, err := cmd.Output(); err != nil || strings.Join(strings.Fields(string(out)), " ") != want {
 			t.Errorf("%q: got %q and the error %v, want %s", calls, out, err, want)
 		}
 	}
-	b.awaitServers("gateway-ready", "n1", "n2")
+	b.awaitServers("gateway-ready", "g1", "g2")
 	wantStatuses("OK OK FAILED_PRECONDITION FAILED_PRECONDITION INVALID_ARGUMENT", "/Charge", "a", "/Charge", "a", "/Decline", "b", "/Decline", "b", "/Charge", "")
 	c.must(chargeOnce(u, b.gateway, "/plain"))
 
 	c.Kill()
 	b.awaitServers("gateway-ready")
-	b.awaitServers("gateway-live", "n1", "n2")
+	b.awaitServers("gateway-live", "g1", "g2")
 	wantStatuses("UNAVAILABLE OK", "/Charge", "c", "/unprotected/Charge", "")
 	c.must(chargeOnce(u, b.gateway, "/unprotected/plain"))
 }

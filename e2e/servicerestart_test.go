@@ -37,7 +37,7 @@ func TestHAProxyAvoidsDeadInstance(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "haproxy")
 	for name, lb := range map[string]struct{ config, backend, first, second string }{
-		"haproxy.cfg": {recipe(t, "deploy/haproxy.cfg"), "gateway-ready", "n1", "n2"},
+		"haproxy.cfg": {recipe(t, "deploy/haproxy.cfg"), "gateway-ready", "g1", "g2"},
 		"cluster.md":  {strings.ReplaceAll(documentedBackend(t), "check port", "check inter 500ms port"), "gateways", "a", "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -100,7 +100,7 @@ func TestRestartGunicorn(t *testing.T) {
 	c.must(gunicorn.Start())
 	t.Cleanup(func() { gunicorn.Stop(timeout) })
 	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
-	b.awaitServers("gateway-ready", "n1", "n2")
+	b.awaitServers("gateway-ready", "g1", "g2")
 
 	wantCharge := func(gateway string, i int, replayed string) {
 		r := charge(gateway, fmt.Sprint("/held-", i))
@@ -131,15 +131,15 @@ func TestRestartGunicorn(t *testing.T) {
 		switch step[1] {
 		case "stop onced-gateway":
 			c.must(g.Signal(syscall.SIGTERM))
-			b.awaitServers("gateway-live", "n2")
-			b.awaitServers("gateway-ready", "n2")
+			b.awaitServers("gateway-live", "g2")
+			b.awaitServers("gateway-ready", "g2")
 			stop(&g.Process) // The second signal skips the rest of the delay.
 		case "restart payments":
 			stop(gunicorn)
 			c.must(gunicorn.Start())
 		case "start onced-gateway":
 			c.restartGateway(g)
-			b.awaitServers("gateway-ready", "n1", "n2")
+			b.awaitServers("gateway-ready", "g1", "g2")
 		default:
 			t.Fatalf("unknown step %q", step[0])
 		}

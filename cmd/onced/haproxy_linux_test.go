@@ -9,8 +9,8 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestHAProxyWithTLS runs deploy/haproxy.cfg on the machine 10.0.0.9, in front of the nodes and a gateway of
-// docs/production.md. The tests in e2e run the same file without TLS.
+// TestHAProxyWithTLS runs deploy/haproxy.cfg on the machine 10.0.0.9, in front of the nodes and a gateway that the
+// manual sets up. The tests in e2e run the same file with nodes that have no TLS.
 func TestHAProxyWithTLS(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "haproxy")
@@ -20,11 +20,12 @@ func TestHAProxyWithTLS(t *testing.T) {
 		g.commands[i] = strings.Replace(command, "subjectAltName=", "subjectAltName=IP:10.0.0.9,", 1)
 	}
 	g.setUp()
-	g.waitFor("cat tls.crt tls.key >haproxy.pem")
+	g.waitFor("cat tls.crt tls.key | tee site.pem >haproxy.pem")
 	g.run(1, "openssl req", "", "tls.", "other.")
-	const replay = "curl -si -d 1 -H 'X-Account: acme' -H 'Idempotency-Key: order-42' http://10.0.0.9:8080/charge | grep -i 'replayed: true'"
+	const replay = "curl -si --cacert ca.crt --interface 10.0.0.8 -d 1 -H 'X-Account: acme' -H 'Idempotency-Key: order-42' " +
+		"https://10.0.0.9:8443/charge | grep -i 'replayed: true'"
 
-	stop := g.startHAProxy("ca.crt", "# default-server", "default-server")
+	stop := g.startHAProxy("ca.crt")
 	g.waitForChecks("api", "L7OK", 6)
 	g.waitForChecks("gateway", "L7OK", 2) // Only the first machine has a gateway.
 	g.waitForChecks("gateway", "L4CON", 4)
@@ -33,25 +34,30 @@ func TestHAProxyWithTLS(t *testing.T) {
 	stop()
 
 	// Gateways inside the nodes are checked with TLS, but get their requests without it.
-	stop = g.startHAProxy("ca.crt", "10.0.0.2:8080", "10.0.0.1:8080", "10.0.0.3:8080", "10.0.0.1:8080")
+	inNodes := []string{"port 8482 no-check-ssl", "port 8480"}
+	stop = g.startHAProxy("ca.crt", append(inNodes, "10.0.1.2", "10.0.0.1", "10.0.1.3", "10.0.0.1")...)
 	g.waitForChecks("(api|gateway)", "L7OK", 12)
 	g.waitFor(replay)
 	stop()
 
 	// L6RSP is a failed TLS handshake.
-	stop = g.startHAProxy("other.crt")
+	stop = g.startHAProxy("other.crt", inNodes...)
 	g.waitForChecks("(api|gateway)", "L6RSP", 12)
 	stop()
-	g.startHAProxy("ca.crt", "verifyhost onced", "verifyhost other")
+	g.startHAProxy("ca.crt", append(inNodes, "verifyhost onced", "verifyhost other")...)
 	g.waitForChecks("(api|gateway)", "L6RSP", 12)
 }
 
-// startHAProxy runs deploy/haproxy.cfg with a CA file, and with statistics on port 8404. The pairs in edits change the file.
+// startHAProxy runs deploy/haproxy.cfg with a CA file, and with statistics on port 8404. The service shares the machines
+// of the nodes, and 10.0.0.8 is the authentication proxy. The pairs in edits change the file.
 func (g *guide) startHAProxy(ca string, edits ...string) (stop func()) {
 	config := "global\n\tmaxconn 200\n" + readFile(g.t, root+"/deploy/haproxy.cfg") + "frontend stats\n\tbind :8404\n\tstats uri /\n"
-	g.write(9, "/etc/onced/haproxy.cfg", strings.NewReplacer(append(edits, "bind :", "bind 10.0.0.9:")...).Replace(config))
+	config = strings.NewReplacer(edits...).Replace(config)
+	local := strings.NewReplacer("bind :443", "bind 10.0.0.9:8443", "bind :", "bind 10.0.0.9:", "10.0.1.", "10.0.0.", "/etc/haproxy", "/etc/onced")
+	g.write(9, "/etc/onced/haproxy.cfg", local.Replace(config))
 	cmd := exec.Command("haproxy", "-db", "-dW", "-f", "haproxy.cfg") // -dW refuses a file that causes warnings.
-	cmd.Dir, cmd.Env, cmd.Stderr = g.dir, []string{"ONCED_CLUSTER_ID=" + g.clusterID, "ONCED_CA=" + ca}, g.t.Output()
+	cmd.Dir, cmd.Stderr = g.dir, g.t.Output()
+	cmd.Env = []string{"ONCED_CLUSTER_ID=" + g.clusterID, "ONCED_CA=" + ca, "ONCED_API=yes", g.on(9, "ONCED_AUTH_PROXY=10.0.0.8")}
 	if err := cmd.Start(); err != nil {
 		g.t.Fatal(err)
 	}
