@@ -90,6 +90,10 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 	nodes, statuses, errs := survey.Nodes, survey.Statuses, survey.Errs
 	var shown string
 	shown, r.refusal = survey.Choose()
+	empty := emptyNodes(survey)
+	if len(empty) > 0 {
+		shown = "" // With --cluster-id, no node would be left to say what it is waiting for.
+	}
 	for _, s := range statuses {
 		shown = cmp.Or(shown, s.ClusterID)
 	}
@@ -106,6 +110,9 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 	}
 	if len(r.Members) == 0 {
 		r.Members = []onced.Member{{ID: r.NodeID, Role: r.Role}}
+	}
+	if len(empty) > 0 {
+		r.Problems = append(r.Problems, "no node that responds has any data: "+strings.Join(empty, ", "))
 	}
 	if r.refusal != nil {
 		r.Problems = slices.Insert(r.Problems, 0, r.refusal.Error())
@@ -141,6 +148,21 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 		r.Health = onced.Degraded
 	}
 	return r, true
+}
+
+// emptyNodes returns the names of the nodes that respond, but only if none of them belongs to a cluster.
+func emptyNodes(survey cli.Survey) (names []string) {
+	survey.Pin = ""
+	if id, err := survey.Choose(); id != "" || err != nil {
+		return nil
+	}
+	for i, s := range survey.Statuses {
+		if survey.Errs[i] == nil && s.Role == "starting" {
+			names = append(names, s.NodeID)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func isVoter(s onced.ClusterStatus, id string) bool {
@@ -241,6 +263,14 @@ func (r *statusReport) print(w io.Writer) error {
 		}
 		fmt.Fprintln(w)
 	}
+	var hints []string
+	for _, hint := range r.Hints {
+		if strings.HasPrefix(hint, onced.HintWarning) { // It comes first, because operations can run twice.
+			fmt.Fprintf(w, "\n%s\n", cli.OneLine(hint))
+		} else {
+			hints = append(hints, hint)
+		}
+	}
 	fmt.Fprintf(w, "\ncluster %s · leader %s · term %d · seen by %s\n\n",
 		cmp.Or(r.ClusterID, "unknown"), cmp.Or(r.Leader, "none"), r.Term, r.NodeID)
 	t := cli.NewTable(w)
@@ -260,14 +290,11 @@ func (r *statusReport) print(w io.Writer) error {
 	r.printUnknownKeys(w)
 	r.printUnconfirmedOrders(w)
 	r.printReports(w)
-	if len(r.Hints)+len(r.notes) > 0 {
+	if len(hints)+len(r.notes) > 0 {
 		fmt.Fprintln(w)
 	}
-	for _, hint := range r.Hints {
-		if !strings.HasPrefix(hint, onced.HintWarning) {
-			fmt.Fprint(w, "hint: ")
-		}
-		fmt.Fprintln(w, cli.OneLine(hint))
+	for _, hint := range hints {
+		fmt.Fprintln(w, "hint:", cli.OneLine(hint))
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/store"
 )
@@ -21,13 +22,16 @@ type Install struct {
 
 // Help returns the details for --help.
 func (*Install) Help() string {
-	return "The command keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
+	return "The command copies the settings, and the files that they name. It keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
 		"It always takes the cluster's ID and addresses from the folder."
 }
 
 // Run copies the folder's files to their directory, and lets the node or the gateway use them.
 func (c *Install) Run(a *cli.App) error {
 	f, err := readFolder(c.Folder)
+	if err == nil {
+		err = f.checkSettings(c.Folder)
+	}
 	if err == nil {
 		err = f.checkMachine()
 	}
@@ -62,6 +66,19 @@ func (f folder) program() string {
 	return gatewayProgram
 }
 
+// checkSettings keeps a mistake from replacing settings that work.
+func (f folder) checkSettings(dir string) (err error) {
+	if f.node != "" {
+		err = config.CheckNames(filepath.Join(dir, nodeFile))
+	} else if f.files[gatewayFile] != nil {
+		_, _, err = config.CheckBlock(filepath.Join(dir, gatewayFile))
+	}
+	if missing, ok := errors.AsType[*fs.PathError](err); ok && f.files[filepath.Base(missing.Path)] != nil {
+		return nil // The settings name a file that is about to be installed.
+	}
+	return err
+}
+
 // checkMachine returns an error if this machine, or what is installed on it, does not fit the folder.
 func (f folder) checkMachine() error {
 	if err := f.layout.checkRights(); err != nil {
@@ -75,7 +92,7 @@ func (f folder) checkMachine() error {
 	if err := f.checkCluster(valueOf(settings, "cluster_id")); err != nil {
 		return err
 	}
-	if host, _, _ := strings.Cut(strings.TrimSpace(string(f.files[addressFile])), ","); !isLocal(host) {
+	if host := strings.TrimSpace(string(f.files[addressFile])); !isLocal(host) {
 		return fmt.Errorf("this is the folder of %s at %s, which is not an address of this machine; use this machine's folder, "+
 			"or write one with onced renew %[1]s=ADDRESS", f.node, host)
 	}
@@ -90,6 +107,9 @@ func (f folder) checkMachine() error {
 
 // checkService returns an error if the folder would hide the keys of the service whose files are in dir.
 func (f folder) checkService(dir string) error {
+	if id := valueOf(f.files[gatewayFile], "cluster_id"); f.files[gatewayFile] != nil && id != f.clusterID {
+		return fmt.Errorf("%s and %s in the folder name different clusters; delete this copy, and copy the folder again", gatewayFile, serviceFile)
+	}
 	variables, _ := readFile(dir + "/" + serviceFile)
 	settings, _ := readFile(dir + "/" + gatewayFile)
 	if err := errors.Join(f.checkCluster(valueOf(variables, "ONCED_CLUSTER_ID")), f.checkCluster(valueOf(settings, "cluster_id"))); err != nil {

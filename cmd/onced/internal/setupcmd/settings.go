@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -22,9 +20,9 @@ func isSettings(path string) bool {
 	return slices.Contains([]string{nodeFile, gatewayFile, serviceFile, "env"}, filepath.Base(path))
 }
 
-// lineOf matches the line of a key, with the items of a list that follow it.
+// lineOf matches the line of a key, with the further lines of its value and the comments between them.
 func lineOf(key string) *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^` + key + ` *[:=].*(\n *- .*)*\n?`)
+	return regexp.MustCompile(`(?m)^` + key + ` *[:=].*((\n *#.*)*\n( +[^ #\n]|- |\]).*)*\n?`)
 }
 
 // withLine returns text with another line for a key.
@@ -88,14 +86,11 @@ func readFolder(dir string) (f folder, err error) {
 
 // identify sets the other fields from the files.
 func (f *folder) identify() (err error) {
-	for _, name := range []string{nodeFile, gatewayFile} {
-		if err := yaml.Unmarshal(f.files[name], new(map[string]any)); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-	}
 	node, service := f.files[nodeFile], f.files[serviceFile]
 	var installedFile string
 	switch {
+	case service != nil && node != nil:
+		return errors.New("it mixes a node's files with a service's, which would spread their secrets; a service has " + serviceFiles)
 	case service != nil:
 		f.service, f.clusterID = valueOf(service, "# service"), valueOf(service, "ONCED_CLUSTER_ID")
 		installedFile = valueOf(service, "ONCED_CA")
