@@ -37,11 +37,11 @@ func newSite(t *testing.T, options ...string) *site {
 		}
 	}
 
-	s.host.run("docker network create --internal %s %s", strings.Join(options, " "), s.network)
-	t.Cleanup(func() { s.host.try("docker network rm " + s.network) })
 	if s.image == "" {
 		s.installDebian()
 	}
+	s.host.run("docker network create --internal %s %s", strings.Join(options, " "), s.network)
+	t.Cleanup(func() { s.host.try("docker network rm " + s.network) })
 	return s
 }
 

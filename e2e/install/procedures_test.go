@@ -53,9 +53,8 @@ func (p *production) upgrade() {
 func (p *production) replaceMachine() {
 	p.site.host.run("docker kill %s", p.nodes[2].container)
 	p.nodes[2] = p.bootNode("node4", "10.0.0.4", "1.2.0")
-	p.addresses = []string{"10.0.0.$n", "10.0.0.${n/3/4}"}
 	p.inline("onced renew n3=10.0.0.4")
-	p.step("nodes", p.addresses...)
+	p.step("nodes")
 	p.inline("source onced-setup/env")
 	p.awaitHealthy()
 	p.inline("onced reconnect payments")
@@ -82,8 +81,11 @@ func (p *production) loseAndRestore() {
 
 	stopRedis()
 	p.restore(backedUp)
+	// A new payment waits for the attempts of the old cluster.
+	p.operator.await("curl --fail -X POST https://shop.example.com/orders/1/pay -H 'Authorization: Bearer customer-7' -H 'Idempotency-Key: test-2'")
 	stopHTTP()
 	stopRetries()
+	tr.failures = nil // Requests must fail while there is no cluster.
 }
 
 // wipeDisks restarts all nodes without their data, and checks that they serve nothing.
@@ -140,27 +142,35 @@ var printedID = regexp.MustCompile(`\b[0-9a-f]{32}\b`)
 // restore restores a backup that has the first effects of the ledger.
 func (p *production) restore(backedUp int) {
 	oldID := p.operator.run("echo $ONCED_CLUSTER_ID")
-	p.step("stop", p.addresses...)
+	p.step("stop")
 	ids := slices.DeleteFunc(printedID.FindAllString(p.step("restore"), -1), func(id string) bool { return id == oldID })
 	if len(ids) == 0 {
 		p.t.Fatal("the restore has printed no new ID")
 	}
-	p.step("restored", append([]string{"NEW_ID", ids[0]}, p.addresses...)...)
-	p.operator.await(`test "$(onced status --output json | jq '[.. | objects | select(.voter? == true)] | length')" -ge 3`)
+	p.step("restored", "NEW_ID", ids[0])
+	p.operator.await(`test "$(onced status | grep -cE ' (leader|follower) +yes ')" = 3`)
 
-	rows := [][]string{{"key", "account", "method", "path", "status", "response"}}
-	for _, e := range p.traffic.ledger()[backedUp:] {
-		if e.Path != "" {
-			rows = append(rows, []string{e.Key, "7", "POST", e.Path, "201", e.Receipt})
-		}
-	}
-	var table strings.Builder
-	csv.NewWriter(&table).WriteAll(rows) // A Builder never fails.
-	p.operator.run("cat >keys.csv <<'END'\n%sEND", &table)
+	p.operator.run("cat >keys.csv <<'END'\n%sEND", keysTable(p.traffic.ledger()[backedUp:]))
 	p.step("import")
 	// The Redis client stores its missing results itself.
 	p.operator.run("python3 /shared/customer.py --store-since %d", backedUp)
 	p.inline("onced token confirm --all")
 	p.step("reconnect")
 	p.inline("onced keys resume --all-tenants --reason restored")
+}
+
+// keysTable returns the effects of HTTP requests as CSV, with the columns that the page names.
+func keysTable(effects []effect) string {
+	rows := [][]string{{"key", "account", "method", "path", "status", "response", "order"}}
+	for _, e := range effects {
+		switch e.request {
+		case message(e.Key):
+			rows = append(rows, []string{e.Key, "7", "POST", e.Path, "201", e.Receipt, ""})
+		case payment(e.Key):
+			rows = append(rows, []string{e.Key, "7", "POST", e.Path, "201", e.Receipt, e.Key})
+		}
+	}
+	var table strings.Builder
+	csv.NewWriter(&table).WriteAll(rows) // A Builder never fails.
+	return table.String()
 }

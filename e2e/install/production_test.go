@@ -39,8 +39,7 @@ type production struct {
 	shared                      string
 	laptop, haproxy, prometheus machine
 	nodes, services             []machine
-	operator                    shell    // on the laptop, with the variables of the page's terminal
-	addresses                   []string // the replacements that give n3 its current address
+	operator                    shell // on the laptop, with the variables of the page's terminal
 	traffic                     *traffic
 }
 
@@ -106,7 +105,7 @@ func (p *production) setUpNodes(replacements ...string) {
 // awaitHealthy waits until the cluster in the operator's variables is healthy, and has three voters.
 func (p *production) awaitHealthy() {
 	p.t.Helper()
-	p.operator.await(`onced status | tee /dev/stderr >status; grep -q ^healthy status; test "$(grep -cE ' (leader|follower) ' status)" -ge 3`)
+	p.operator.await(`onced status | tee /dev/stderr >status; grep -q ^healthy status; test "$(grep -cE ' (leader|follower) +yes ' status)" = 3`)
 }
 
 // connectService follows the page from the routes to the alerts.
@@ -168,28 +167,31 @@ func (p *production) checkSecrets() {
 	}
 	p.nodes[0].expect("onced:onced 600", modes, "/var/backups/onced/*.backup")
 	p.operator.expect("deploy:deploy 700", modes, "onced-setup")
+	p.haproxy.expect("root:root 600", modes, "/etc/haproxy/payments.pem")
 	p.prometheus.expect("prometheus:root 600", modes, "/etc/prometheus/onced-token")
 }
 
 // checkAbsent checks that the machines lack the content of a file in the setup folder.
 func (p *production) checkAbsent(file string, machines []machine) {
-	// Of a PEM file, this is the last full line, because the first is similar in all keys.
+	// Of a PEM file, this is the second line, because the first is similar in all keys.
 	secret := p.operator.run("grep -v -e ----- onced-setup/%s | head -n 2 | tail -n 1", file)
+	const search = "grep -rlsF -e %q /etc /home /root /tmp /var/{backups,lib/onced*,log,tmp} || true"
+	p.laptop.expect("...onced-setup/"+file+"...", search, secret)
 	for _, m := range machines {
-		m.expect("", "grep -rlF -e %q /etc /home /root /tmp /var/{backups,lib/onced*,log,tmp} -s || true", secret)
+		m.expect("", search, secret)
 	}
 }
 
 // addSecondCluster follows the page again, as docs/cluster.md describes it, and checks that the clusters are separate.
 func (p *production) addSecondCluster() {
-	p.setUpNodes(append([]string{"onced init", "onced init --instance 2", "onced-setup", "onced-2-setup", "10.0.0.3", p.nodes[2].ip}, p.addresses...)...)
+	p.setUpNodes("onced init", "onced init --instance 2", "onced-setup", "onced-2-setup", "10.0.0.3", p.nodes[2].ip)
 	p.step("connect")
 	p.step("gateways", "onced-setup", "onced-2-setup")
 
 	const readable = "cd /; sudo -u %s find %s -maxdepth 0 -readable"
 	for _, m := range p.nodes {
 		m.expect("onced\nonced-2", "stat --format %%U /proc/%s /proc/%s", m.pid("onced"), m.pid("onced@2"))
-		m.expect("", readable, "onced-2", "/etc/onced/* /var/{lib,backups}/onced")
+		m.expect("", readable, "onced-2", "/etc/onced/* /var/lib/onced /var/backups/onced/*")
 		m.expect("", readable, "onced", "/etc/onced-2/* /var/{lib,backups}/onced-2")
 	}
 	for _, m := range p.services {

@@ -41,7 +41,7 @@ type traffic struct {
 	mu       sync.Mutex
 	sent     []request
 	receipts map[request]string // of the first success
-	failures []string           // since the last call of takeFailures
+	failures []string           // since the last call of checkFailures
 }
 
 // customer starts testdata/customer.py. The function send waits for the result of a request.
@@ -122,11 +122,13 @@ func (tr *traffic) start(sources ...func() request) (stop func()) {
 	return stop
 }
 
-func (tr *traffic) takeFailures() (failures []string) {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	failures, tr.failures = tr.failures, nil
-	return failures
+// checkFailures reports the failed requests, and forgets them. No customer may be running.
+func (tr *traffic) checkFailures(during string) {
+	tr.t.Helper()
+	if n := len(tr.failures); n > 0 {
+		tr.t.Errorf("%d requests failed during %s:\n%s", n, during, strings.Join(tr.failures[:min(n, 10)], "\n"))
+	}
+	tr.failures = nil
 }
 
 // withoutFailures runs a procedure under load, and checks that all requests succeed.
@@ -137,11 +139,8 @@ func (tr *traffic) withoutFailures(name string, procedure func()) {
 	procedure()
 	tr.start(tr.fresh(message), tr.fresh(payment), tr.fresh(redisJob))() // New connections must work too.
 	stop()
-	failures := tr.takeFailures()
-	tr.t.Logf("counted production: %d of %d requests failed during %s", len(failures), len(tr.sent)-before, name)
-	if len(failures) > 0 {
-		tr.t.Errorf("the first failures during %s:\n%s", name, strings.Join(failures[:min(len(failures), 10)], "\n"))
-	}
+	tr.t.Logf("counted production: %d of %d requests failed during %s", len(tr.failures), len(tr.sent)-before, name)
+	tr.checkFailures(name)
 }
 
 func (tr *traffic) ledger() (effects []effect) {
@@ -151,26 +150,20 @@ func (tr *traffic) ledger() (effects []effect) {
 	return effects
 }
 
-// checkEffects sends every request again until it succeeds, and checks that each has had exactly one effect.
+// checkEffects sends every request again, and checks that each has had exactly one effect.
 func (tr *traffic) checkEffects() {
 	tr.t.Helper()
-	deadline := time.Now().Add(5 * time.Minute)
 	var running sync.WaitGroup
 	for part := range slices.Chunk(tr.sent, len(tr.sent)/4+1) {
 		send := tr.customer()
 		running.Go(func() {
 			for _, r := range part {
-				for got := send(r); got.Error != ""; got = send(r) {
-					if time.Now().After(deadline) {
-						tr.t.Errorf("the retry of %v still fails: %s", r, got.Error)
-						return
-					}
-					time.Sleep(time.Second)
-				}
+				send(r)
 			}
 		})
 	}
 	running.Wait()
+	tr.checkFailures("the retries")
 
 	receipts := map[request][]string{}
 	for _, e := range tr.ledger() {
