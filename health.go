@@ -51,6 +51,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 	}
 	s.checkRoutes()
 	s.checkReloads()
+	s.checkRejectedCertificates()
 	s.checkNotifiers()
 	s.AssessBackups(now)
 	s.assessEncryption()

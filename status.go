@@ -231,7 +231,7 @@ var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
 	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingMissingKey, FindingEncryption,
 	FindingAuthorize, FindingOldGateway, FindingDisksFull,
-	"node_certificate", // a gateway rejects the certificate of a node
+	nodeCertificate, // a gateway rejects the certificate of a node
 }
 
 // Reports reports whether the member has a finding of the given kind.

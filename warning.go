@@ -29,13 +29,27 @@ var serverWarningTexts = map[string]string{
 		"it lets them through again by itself; see docs/gateway.md#when-your-service-fails",
 	"issuer": "the API certificate of %q got a new issuer in the last 24 hours, so callers that do not trust it cannot reconnect: " +
 		"check their ca before you restart anything; see docs/rotation.md#replace-a-ca",
-	"node_certificate": "the gateway %q rejects the certificate of a node, so it cannot open new connections: " +
-		"before you restart anything, do what its log says",
+}
+
+// nodeCertificate is the kind of the only warning that is a problem. The role client cannot send it.
+const nodeCertificate = "node_certificate"
+
+// checkRejectedCertificates adds the gateways that cannot verify a node.
+func (s *ClusterStatus) checkRejectedCertificates() {
+	for _, w := range s.Warnings {
+		if w.Kind == nodeCertificate {
+			s.addProblem("the gateway %q rejects the certificate of a node, so it cannot open new connections: "+
+				"before you restart anything, do what its log says", w.Subject)
+		}
+	}
 }
 
 // explainWarnings returns the hints for the warnings. They do not affect Health, because any client can send one.
 func (s *ClusterStatus) explainWarnings() (hints []string) {
 	for _, w := range s.Warnings {
+		if w.Kind == nodeCertificate {
+			continue
+		}
 		text := cmp.Or(warningTexts[w.Kind], "a middleware warns about %q, and the log of its service says why")
 		text += "; see docs/middleware.md#warnings"
 		text = cmp.Or(serverWarningTexts[w.Kind], text)

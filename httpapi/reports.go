@@ -17,7 +17,8 @@ func (c *call) report() error {
 	if err != nil {
 		return err
 	}
-	if r.FailedReload != "" {
+	degrades := func(w onced.Warning) bool { return w.Kind == reports.NodeCertificate }
+	if r.FailedReload != "" || slices.ContainsFunc(r.Warnings, degrades) {
 		if err := c.caller.require(tokens.MayChooseTenant); err != nil {
 			return err
 		}

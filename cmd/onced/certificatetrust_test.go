@@ -42,8 +42,8 @@ func TestGatewayReportsRejectedCertificate(t *testing.T) {
 	node.signal(t, syscall.SIGHUP)
 	node.waitLine(t, "http_tls_cert has a new issuer")
 	g.waitLine(t, "cannot open new connections to "+node.api+" (x509: certificate signed by unknown authority")
-	awaitStatus(t, exitDone, `the gateway "`+g.gateway, args...)
-	awaitStatus(t, exitDone, newIssuerWarning, args...)
+	awaitStatus(t, exitDegraded, `the gateway "`+g.gateway, args...)
+	awaitStatus(t, exitDegraded, newIssuerWarning, args...)
 	if _, metrics := request(t, "GET", g.api+"/metrics", "", ""); !strings.Contains(metrics, `onced_finding{kind="node_certificate"} 1`) {
 		t.Error("the metric of the alert is not set")
 	}

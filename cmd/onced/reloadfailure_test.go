@@ -68,8 +68,10 @@ func TestFailedReloadOfGatewayDegradesTheStatus(t *testing.T) {
 	token, line := newToken(t, "ops", tokens.RoleGateway)
 	client, clientLine := newToken(t, "acme", tokens.RoleClient)
 	node, tokenFile := startNode(t, nil, "--tokens-file", writeFile(t, line+clientLine)), writeFile(t, token)
-	if status, body := request(t, "POST", node.api+"/v1/reports", client, `{"failed_reload":"g"}`); status != 403 {
-		t.Errorf("a client can degrade the status: %d %s", status, body)
+	for _, report := range []string{`{"failed_reload":"g"}`, `{"warnings":[{"kind":"node_certificate","subject":"g"}]}`} {
+		if status, body := request(t, "POST", node.api+"/v1/reports", client, report); status != 403 {
+			t.Errorf("a client can degrade the status with %s: %d %s", report, status, body)
+		}
 	}
 	upstream, _ := countingUpstream(t)
 	g := startGateway(t, node.api, writeFile(t, routes(upstream, "POST /charge")), "--token-file", tokenFile)
