@@ -2,6 +2,7 @@ package setupcmd
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -112,7 +113,7 @@ func (f folder) checkService(dir string) error {
 	}
 	variables, _ := readFile(dir + "/" + serviceFile)
 	settings, _ := readFile(dir + "/" + gatewayFile)
-	if err := errors.Join(f.checkCluster(valueOf(variables, "ONCED_CLUSTER_ID")), f.checkCluster(valueOf(settings, "cluster_id"))); err != nil {
+	if err := f.checkCluster(cmp.Or(valueOf(settings, "cluster_id"), valueOf(variables, "ONCED_CLUSTER_ID"))); err != nil {
 		return err
 	}
 	if other := valueOf(variables, "# service"); other != "" && other != f.service {
