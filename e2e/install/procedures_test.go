@@ -99,7 +99,7 @@ func (p *production) wipeDisks() {
 	for _, m := range p.nodes {
 		m.await("journalctl _PID=%s | grep 'restore a backup'", m.pid("onced"))
 	}
-	p.refused("restore a backup", "onced status")
+	p.refused("#restore-a-backup", "onced status")
 	send := p.traffic.customer()
 	for _, kind := range []func(string) request{message, payment, redisJob} {
 		r := p.traffic.fresh(kind)()
