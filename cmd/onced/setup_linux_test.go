@@ -293,7 +293,7 @@ func TestSetupProxyAndAlerts(t *testing.T) {
 		onced connect grpc --config grpc.yaml --auth-proxy 10.0.0.31 fd00::13
 		rm onced-setup/prometheus/*grpc*
 		cat onced-setup/n1/tls.{crt,key} >site.pem
-		sed -i -e '/haproxy$/d' -e 's|log /dev/log.*|maxconn 200|' -e '/log/d' -e 's|:443 ssl crt [^ ]*|10.0.0.21:8443 ssl crt site.pem|' onced-setup/*.cfg
+		sed -i -e '/haproxy$/d' -e 's|log /dev/log.*|maxconn 200|' -e '/log/d' -e 's|:[0-9]* ssl crt [^ ]*|10.0.0.21:8443 ssl crt site.pem|' onced-setup/*.cfg
 		haproxy -c -dW -f onced-setup/grpc-haproxy.cfg`)
 	s.startNodes(1)
 	s.start(12, "tickets")

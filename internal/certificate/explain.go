@@ -12,7 +12,7 @@ import (
 func Explain(err error) error {
 	switch {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return fmt.Errorf("%w; set --ca (RootCAs in Go) to the authority of that certificate, which must be current and name this host", err)
+		return fmt.Errorf("%w; set --ca (RootCAs in Go) to the authority of that certificate, which must be current and name this host, or check that the node has this cluster's files", err)
 	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, new(tls.RecordHeaderError)):
 		return fmt.Errorf("%w; this port does not use TLS: check the port, or use http:// instead of https://", err)
 	}

@@ -249,7 +249,7 @@ func TestSecondCluster(t *testing.T) {
 	m.must("install ROOT/second/payments")
 	m.want("etc/onced-2/onced.yaml", "/var/lib/onced-2\n", "/var/backups/onced-2\n", "0.0.0.0:8490", "n3=NET3:8491")
 	m.want("etc/onced-2/gateway.yaml", "https://NET1:8490", "0.0.0.0:8090", "0.0.0.0:8492")
-	m.want("second/payments-haproxy.cfg", "10.0.1.2:8090", "port 8492")
+	m.want("second/payments-haproxy.cfg", "10.0.1.2:8090", "port 8492", "bind :8453 ")
 	m.want("second/prometheus/onced-2-nodes.json", `"job": "onced"`, `"namespace": "onced-2"`)
 	for path, content := range first {
 		if m.read(path) != content {
@@ -275,7 +275,8 @@ func TestConnect(t *testing.T) {
 	m.refuses(tickets+" --auth-proxy }", "is not an IP address or a network")
 
 	m.must(tickets + " --auth-proxy 10.0.3.1,10.0.4.0/24")
-	m.want("setup/tickets-haproxy.cfg", "del-header X-Account unless { src 10.0.3.1 10.0.4.0/24 }")
+	m.want("setup/tickets-haproxy.cfg", "del-header X-Account unless { src 10.0.3.1 10.0.4.0/24 }", "bind :8444 ")
+	m.want("setup/payments-haproxy.cfg", "bind :443 ")
 	m.want("setup/n3/tokens", " payments gateway payments\n", " tickets gateway tickets\n")
 	if m.read("setup/tickets/gateway-secret") == m.read("setup/payments/gateway-secret") {
 		t.Error("two services have the same secret")

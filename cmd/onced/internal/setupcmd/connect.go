@@ -38,11 +38,12 @@ func (c *Connect) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
+	port := s.sitePort()
 	if err := f.write(s.dir); err != nil {
 		return err
 	}
 	_, err = a.Stdout.Write(render("connect.txt", values{
-		"Dir": s.dir, "Service": c.Service, "New": isNew, "Folders": s.folders(), "Gateway": c.Config != "",
+		"Dir": s.dir, "Service": c.Service, "New": isNew, "Folders": s.folders(), "Gateway": c.Config != "", "Port": port,
 		"Machines": strings.Join(c.Address, ", "), "Header": len(c.AuthProxy) > 0, "Shared": len(s.foldersWith(serviceFile)) > 1,
 	}))
 	return err

@@ -24,6 +24,16 @@ const proxyMargin = 75 * time.Second
 
 func haproxyFile(service string) string { return service + "-haproxy.cfg" }
 
+// sitePort returns HAProxy's port for the next service. HAProxy accepts two frontends on one port, and would send each
+// service half of the other's requests.
+func (s *setup) sitePort() int {
+	earlier := len(s.foldersWith(gatewayFile))
+	if earlier == 0 && s.layout.instance == 1 {
+		return 443
+	}
+	return s.layout.Port(8443) + earlier
+}
+
 // addGateway adds the files for the service's gateways, for HAProxy, and for Prometheus to f.
 func (c *Connect) addGateway(f files, s *setup, l layout) error {
 	var health []string
@@ -55,7 +65,7 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 	f[c.Service+"/"+secretFile] = secretfile.Generate()
 	f[s.prometheusFile("gateways-"+c.Service+".json")] = s.targets("onced-gateway", health)
 	f[haproxyFile(c.Service)] = render("haproxy.cfg", values{
-		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address,
+		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address, "Port": s.sitePort(),
 		"Header": header, "Proxies": strings.Join(c.AuthProxy, " "), "GRPC": strings.HasPrefix(block.Upstream, "h2c:"),
 		"Timeout": int((block.LongestTimeout() + proxyMargin).Seconds()),
 	})

@@ -24,7 +24,7 @@ type Install struct {
 // Help returns the details for --help.
 func (*Install) Help() string {
 	return "The command copies the settings, and the files that they name. It keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
-		"It always takes the cluster's ID and addresses from the folder."
+		"In a file that it keeps, it still updates the cluster's ID and addresses."
 }
 
 // Run copies the folder's files to their directory, and lets the node or the gateway use them.
@@ -95,7 +95,7 @@ func (f folder) checkMachine() error {
 	}
 	if host := strings.TrimSpace(string(f.files[addressFile])); !isLocal(host) {
 		return fmt.Errorf("this is the folder of %s at %s, which is not an address of this machine; use this machine's folder, "+
-			"or write one with onced renew %[1]s=ADDRESS", f.node, host)
+			"or, if %[1]s should run here, correct its address with onced renew %[1]s=ADDRESS", f.node, host)
 	}
 	id := f.identity()
 	if id.ClusterID != "" && (id.ClusterID != f.clusterID || id.NodeID != f.node) {
@@ -117,7 +117,7 @@ func (f folder) checkService(dir string) error {
 		return err
 	}
 	if other := valueOf(variables, "# service"); other != "" && other != f.service {
-		return fmt.Errorf("%s has the files of the service %s; services that share a machine need different values of onced connect --instance", dir, other)
+		return fmt.Errorf("%s has the files of the service %s; services that share a machine need different values of onced connect --instance, up to 9", dir, other)
 	}
 	secret, err := readFile(dir + "/" + secretFile)
 	if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
@@ -133,7 +133,7 @@ func (f folder) checkCluster(installed string) error {
 		return nil
 	}
 	return fmt.Errorf("this machine uses cluster %s, but the folder is for cluster %s, which is no restore of it and would run all retries again; "+
-		"use the current folder of this machine's cluster", installed, f.clusterID)
+		"use the current folder, or, if the installed one was the mistake, see docs/cluster.md#start-over", installed, f.clusterID)
 }
 
 // setting returns a value in a node's folder, or "".

@@ -49,7 +49,7 @@ func (f folder) start(a *cli.App, u *update) error {
 	}
 	fmt.Fprintf(a.Stdout, "%s %s. Its log: sudo journalctl -u %[2]s\n", done, unit)
 	if action == "reload" && u.edited {
-		fmt.Fprintf(a.Stdout, "Settings other than routes need a restart, on one machine at a time: sudo systemctl restart %s\n", unit)
+		fmt.Fprintf(a.Stdout, "The changed settings need a restart, on one machine at a time: sudo systemctl restart %s\n", unit)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ type update struct {
 	added   []string          // the names of new API tokens
 	revoked []string          // the names of API tokens that stop working
 	moved   bool              // the cluster's ID or its addresses have changed
-	edited  bool              // other settings have changed
+	edited  bool              // other settings have changed, which a reload does not apply
 }
 
 func digest(name string, content []byte) string {
@@ -80,7 +80,7 @@ func (u *update) plan(name string, next []byte) error {
 	switch present := digest(name, current); {
 	case present == offered:
 	case present == last:
-		u.edited = u.edited || isSettings(name)
+		u.edited = u.edited || (strings.HasSuffix(name, ".yaml") && !bytes.Equal(aboveRoutes(current), aboveRoutes(next)))
 	case offered == last:
 		u.kept = append(u.kept, name)
 		next = relocated
@@ -95,6 +95,11 @@ func (u *update) plan(name string, next []byte) error {
 		u.changed[name] = next
 	}
 	return nil
+}
+
+func aboveRoutes(settings []byte) []byte {
+	above, _, _ := bytes.Cut(withoutManagedLines(settings), []byte("\ngateway:"))
+	return above
 }
 
 // tokensOnlyIn returns the last word, which is the name, of each token in a file that the other file lacks.
