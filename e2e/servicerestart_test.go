@@ -78,7 +78,7 @@ def app(environ, start_response):
     return []
 `
 
-// TestRestartGunicorn takes the steps of the checklist while 50 requests wait for gunicorn's only worker, and others
+// TestRestartGunicorn takes the steps of docs/production.md while 50 requests wait for gunicorn's only worker, and others
 // arrive through HAProxy. It sends the signals that systemd would.
 func TestRestartGunicorn(t *testing.T) {
 	t.Parallel()
