@@ -18,6 +18,7 @@ func TestInstall(t *testing.T) {
 	m := s.boot("single")
 	m.run("%s", s.documented("Check the files"))
 	s.installRPM(m)
+	s.checkInstances()
 	m.expect("onced v1.2.0\n...", "%s", s.documented("Binary"))
 
 	c := s.installCluster()
