@@ -261,7 +261,7 @@ func TestSecondCluster(t *testing.T) {
 func TestConnect(t *testing.T) {
 	m := installed(t)
 	m.want("setup/payments/gateway.yaml", "  service: payments\n", "# the service\n")
-	const tickets = "connect tickets --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.1"
+	const tickets = "connect tickets --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.11"
 	m.refuses(connectGateway, "payments is already connected")
 	m.must("connect jobs --setup ROOT/setup")
 	m.refuses("connect jobs --setup ROOT/setup", "jobs is already connected")
@@ -295,6 +295,38 @@ func TestConnect(t *testing.T) {
 	m.remove("setup/payments")
 	m.refuses(connectGateway, "payments already has a token")
 	m.refuses("reconnect payments --setup ROOT/setup", "lacks the service's files")
+}
+
+func TestServicesShareAMachine(t *testing.T) {
+	m := installed(t)
+	m.edit("routes.yaml", "pays: {", "pays: {name: tickets, ")
+	const tickets = "connect tickets --setup ROOT/setup --config ROOT/routes.yaml "
+	m.refuses(tickets+"10.0.1.3 10.0.1.2", "payments already has a gateway at 10.0.1.2:8482")
+
+	// Only the machine knows about a library, or another of its addresses.
+	m.must(tickets + "10.0.1.3")
+	m.must("connect jobs --setup ROOT/setup")
+	m.edit("routes.yaml", "name: tickets", "name: seats")
+	m.must("connect seats --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.4")
+	m.edit("routes.yaml", "name: seats", "name: tickets")
+	m.refuses("install ROOT/setup/tickets", "run onced connect again with an --instance")
+	m.refuses("install ROOT/setup/jobs", "run onced connect again with an --instance")
+
+	before := m.all()
+	m.refuses("connect tickets --setup ROOT/setup --instance 2", "needs both --config and the addresses")
+	m.must(tickets + "10.0.1.3 --instance 2")
+	m.must("connect jobs --setup ROOT/setup --instance 3")
+	m.refuses(tickets+"10.0.1.3 --instance 2", "tickets is already connected")
+	for _, file := range []string{"setup/tickets/gateway-secret", "setup/tickets/gateway-token", "setup/n1/tokens"} {
+		if m.read(file) != before[file] {
+			t.Errorf("%s has changed", file)
+		}
+	}
+	m.want("setup/tickets-haproxy.cfg", "bind :8444 ", "10.0.1.3:8090")
+	m.must("install ROOT/setup/tickets")
+	m.must("install ROOT/setup/jobs")
+	m.want("etc/onced-2/gateway.yaml", "service: tickets", "/etc/onced-2/gateway-secret")
+	m.want("etc/onced-3/service.env", "/etc/onced-3/ca.crt")
 }
 
 func TestFoldersOfAnotherCluster(t *testing.T) {

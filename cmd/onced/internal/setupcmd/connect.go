@@ -27,7 +27,7 @@ type Connect struct {
 	SetupFlag
 }
 
-// Run writes the folder of a new service, or adds a gateway to that of a service without one.
+// Run writes the folder of a new service. It changes an existing one only to add a gateway, or to correct the instance.
 func (c *Connect) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
 	if err != nil {
@@ -38,7 +38,7 @@ func (c *Connect) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	port := s.sitePort()
+	port := s.sitePort(c.Service)
 	if err := f.write(s.dir); err != nil {
 		return err
 	}
@@ -101,14 +101,16 @@ func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
 	}
 	dir := s.path(c.Service)
 	hasGateway := exists(dir+"/"+gatewayFile) || exists(dir+"/"+secretFile)
-	if hasGateway {
+	old, err := readFolder(dir)
+	moves := err == nil && c.Instance != 0 && c.Instance != old.layout.instance
+	if hasGateway && !moves {
 		return fmt.Errorf("%s is already connected, and %s. To change a route, edit %s/%s, and install the folder again",
 			c.Service, alreadyConnected, dir, gatewayFile)
 	}
-	if (c.Config == "") != (len(c.Address) == 0) {
+	if (hasGateway || c.Config != "" || len(c.Address) > 0) && (c.Config == "" || len(c.Address) == 0) {
 		return errors.New("a gateway needs both --config and the addresses of the service's machines")
 	}
-	if !isNew && c.Config == "" {
+	if !isNew && !moves && c.Config == "" {
 		return fmt.Errorf("%s is already connected, and %s is ready for a library; to add a gateway, set --config", c.Service, dir)
 	}
 	if s.hasRoutes(ctx, c.Service) {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,14 +25,37 @@ const proxyMargin = 75 * time.Second
 
 func haproxyFile(service string) string { return service + "-haproxy.cfg" }
 
-// sitePort returns HAProxy's port for the next service. HAProxy accepts two frontends on one port, and would send each
+func (s *setup) targetsFile(service string) string {
+	return s.prometheusFile("gateways-" + service + ".json")
+}
+
+// otherGateways returns the other services that have gateways.
+func (s *setup) otherGateways(service string) []string {
+	return slices.DeleteFunc(s.foldersWith(gatewayFile), func(name string) bool { return name == service })
+}
+
+// sitePort returns HAProxy's port for a service. HAProxy accepts two frontends on one port, and would send each
 // service half of the other's requests.
-func (s *setup) sitePort() int {
-	earlier := len(s.foldersWith(gatewayFile))
+func (s *setup) sitePort(service string) int {
+	proxy, _ := readFile(s.path(haproxyFile(service))) // A new service has none.
+	if port, err := strconv.Atoi(valueOf(proxy, "\tbind")); err == nil {
+		return port
+	}
+	earlier := len(s.otherGateways(service))
 	if earlier == 0 && s.layout.instance == 1 {
 		return 443
 	}
 	return s.layout.Port(8443) + earlier
+}
+
+// checkUnused returns an error if another service has a gateway at the address. HAProxy would send it this service's requests.
+func (s *setup) checkUnused(service, address string) error {
+	for _, other := range s.otherGateways(service) {
+		if targets, _ := readFile(s.path(s.targetsFile(other))); bytes.Contains(targets, []byte(`"`+address+`"`)) {
+			return fmt.Errorf("%s already has a gateway at %s; %s", other, address, sharedMachine)
+		}
+	}
+	return nil
 }
 
 // addGateway adds the files for the service's gateways, for HAProxy, and for Prometheus to f.
@@ -41,7 +65,11 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 		if err := checkHost(host); err != nil {
 			return err
 		}
-		health = append(health, l.Address(host, healthPort))
+		address := l.Address(host, healthPort)
+		if err := s.checkUnused(c.Service, address); err != nil {
+			return err
+		}
+		health = append(health, address)
 	}
 	block, settings, err := config.CheckBlock(c.Config)
 	if err != nil {
@@ -54,7 +82,7 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 	if err != nil {
 		return err
 	}
-	if err := s.checkPaymentNames(settings); err != nil {
+	if err := s.checkPaymentNames(c.Service, settings); err != nil {
 		return err
 	}
 	text, err := readBlock(c.Config, c.Service, settings.Service == "")
@@ -62,10 +90,12 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 		return err
 	}
 	f[c.Service+"/"+gatewayFile] = s.forGateway(render(gatewayFile, values{"Layout": l, "Block": text}))
-	f[c.Service+"/"+secretFile] = secretfile.Generate()
-	f[s.prometheusFile("gateways-"+c.Service+".json")] = s.targets("onced-gateway", health)
+	if !exists(s.path(c.Service, secretFile)) {
+		f[c.Service+"/"+secretFile] = secretfile.Generate()
+	}
+	f[s.targetsFile(c.Service)] = s.targets("onced-gateway", health)
 	f[haproxyFile(c.Service)] = render("haproxy.cfg", values{
-		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address, "Port": s.sitePort(),
+		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address, "Port": s.sitePort(c.Service),
 		"Header": header, "Proxies": strings.Join(c.AuthProxy, " "), "GRPC": strings.HasPrefix(block.Upstream, "h2c:"),
 		"Timeout": int((block.LongestTimeout() + proxyMargin).Seconds()),
 	})
@@ -96,8 +126,8 @@ func (c *Connect) accountHeader(account routes.Account) (string, error) {
 }
 
 // checkPaymentNames returns an error if the orders of a new service would be those of another one.
-func (s *setup) checkPaymentNames(settings *routes.Settings) error {
-	for _, service := range s.foldersWith(gatewayFile) {
+func (s *setup) checkPaymentNames(name string, settings *routes.Settings) error {
+	for _, service := range s.otherGateways(name) {
 		file, err := config.ReadRouteFile(s.path(service, gatewayFile))
 		if err != nil {
 			return err

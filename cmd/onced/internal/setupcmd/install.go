@@ -106,6 +106,9 @@ func (f folder) checkMachine() error {
 	return nil
 }
 
+// sharedMachine is the advice for a service whose place another one has taken.
+const sharedMachine = "to share the machine, run onced connect again with an --instance from 2 to 9 that it does not use yet"
+
 // checkService returns an error if the folder would hide the keys of the service whose files are in dir.
 func (f folder) checkService(dir string) error {
 	if id := valueOf(f.files[gatewayFile], "cluster_id"); f.files[gatewayFile] != nil && id != f.clusterID {
@@ -117,7 +120,7 @@ func (f folder) checkService(dir string) error {
 		return err
 	}
 	if other := valueOf(variables, "# service"); other != "" && other != f.service {
-		return fmt.Errorf("%s has the files of the service %s; services that share a machine need different values of onced connect --instance, up to 9", dir, other)
+		return fmt.Errorf("%s has the files of the service %s; %s", dir, other, sharedMachine)
 	}
 	secret, err := readFile(dir + "/" + secretFile)
 	if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
