@@ -339,7 +339,9 @@ func TestCardsInNewEncryptedCluster(t *testing.T) {
 		t.Errorf("after a restore, got %+v, %v, and the files have %q", record, err, v.leaked(restored.dir))
 	}
 	v.cluster = restored
-	v.command("keys", "get", "open input", "--tenant", "acme").want(t, 0, onced.StoppedByGap.Explanation())
+	eventually(t, func() error { // The gap begins with the new cluster's first entry, which a read can precede.
+		return containsAll(v.command("keys", "get", "open input", "--tenant", "acme").text, onced.StoppedByGap.Explanation())
+	})
 	if resumed := v.command("keys", "resume", "--all-tenants", "--reason", "restored", "--yes").want(t, 0, "1 resumed"); strings.Contains(resumed.text, "WARNING") {
 		t.Errorf("the gap is open, but got:\n%s", resumed.text)
 	}
