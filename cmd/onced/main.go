@@ -25,17 +25,17 @@ import (
 )
 
 type commands struct {
-	Init      setupcmd.Init      `cmd:"" group:"Set up production" help:"Create a cluster, and write a folder for each node. Run it once, on the first node."`
-	Install   setupcmd.Install   `cmd:"" group:"Set up production" help:"Install a node's or a service's folder on this machine, and start or reload its unit."`
-	Connect   setupcmd.Connect   `cmd:"" group:"Set up production" help:"Write the folder for a new service, and HAProxy's file."`
-	Reconnect setupcmd.Reconnect `cmd:"" group:"Set up production" help:"Update a service's folder after a restore, or after the nodes have changed."`
-	Renew     setupcmd.Renew     `cmd:"" group:"Set up production" help:"Renew the nodes' certificates, or write the folder for another machine."`
-
 	Serve   serveCommand   `cmd:"" group:"Run onced" help:"Run a node. It includes a gateway if routes are configured."`
 	Gateway gatewayCommand `cmd:"" group:"Run onced" help:"Run a gateway without a node, next to the service that it protects."`
 	Verify  verifyCommand  `cmd:"" group:"Run onced" help:"Check a configuration file, and test its gateway and service with a sample request."`
 	Secret  secretCommand  `cmd:"" group:"Run onced" help:"Create or rotate the secret that the nodes of a cluster share."`
 	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create, list, and revoke API tokens."`
+
+	Init      setupcmd.Init      `cmd:"" group:"Set up production" help:"Create a cluster, and write a folder for each node. Run it once, on the first node."`
+	Install   setupcmd.Install   `cmd:"" group:"Set up production" help:"Install a node's or a service's folder on this machine, and start or reload its unit."`
+	Connect   setupcmd.Connect   `cmd:"" group:"Set up production" help:"Write the folder for a new service, and HAProxy's file."`
+	Reconnect setupcmd.Reconnect `cmd:"" group:"Set up production" help:"Update a service's folder after a restore, or after the nodes have changed."`
+	Renew     setupcmd.Renew     `cmd:"" group:"Set up production" help:"Renew the nodes' certificates, or write the folder for another machine."`
 
 	Status  statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Doctor  doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
