@@ -36,7 +36,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.moveNode()
 	g.changeRoute()
 	g.run(1, "onced token new --tenant default --role metrics", "sha256:")
-	for _, command := range []string{"onced init", "onced renew n2", "onced renew --days", "onced connect"} {
+	for _, command := range []string{"onced init", "onced renew n2", "onced renew n3", "onced renew --days", "onced connect"} {
 		g.command(command) // Package setupcmd and setup_linux_test.go test these.
 	}
 	g.checkCoverage()
