@@ -137,6 +137,7 @@ var variableName = regexp.MustCompile(`^"(ONCED_[A-Z_]*[A-Z])"$`)
 // help shows neither.
 func listVariables(t *testing.T, b *build) (items []string) {
 	var overridden []string // fields with the tag env, from whose names no variable is derived
+	var derived []string    // the other flags, which can have the same names in other commands
 	for _, p := range b.program(t) {
 		for _, file := range p.Syntax {
 			for node := range ast.Preorder(file) {
@@ -150,14 +151,20 @@ func listVariables(t *testing.T, b *build) (items []string) {
 	}
 	for _, s := range b.structs(t) {
 		for i := range s.NumFields() {
-			if tag := reflect.StructTag(s.Tag(i)); tag.Get("env") != "" {
+			tag := reflect.StructTag(s.Tag(i))
+			_, isArgument := tag.Lookup("arg")
+			_, isCommand := tag.Lookup("cmd")
+			if tag.Get("env") != "" {
 				items = append(items, strings.Split(tag.Get("env"), ",")...)
-				if _, isArgument := tag.Lookup("arg"); !isArgument {
+				if !isArgument {
 					overridden = append(overridden, flagKey(s.Field(i), tag))
 				}
+			} else if tag.Get("help") != "" && !isArgument && !isCommand {
+				derived = append(derived, flagKey(s.Field(i), tag))
 			}
 		}
 	}
+	overridden = slices.DeleteFunc(overridden, func(key string) bool { return slices.Contains(derived, key) })
 	if !strings.Contains(b.try(t, []string{"ONCED_ROLE=" + invalid}, "token", "new", "--tenant=a"), invalid) {
 		return items // The parser does not derive variables.
 	}
