@@ -306,27 +306,38 @@ func TestServicesShareAMachine(t *testing.T) {
 	// Only the machine knows about a library, or another of its addresses.
 	m.must(tickets + "10.0.1.3")
 	m.must("connect jobs --setup ROOT/setup")
-	m.edit("routes.yaml", "name: tickets", "name: seats")
-	m.must("connect seats --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.4")
-	m.edit("routes.yaml", "name: seats", "name: tickets")
-	m.refuses("install ROOT/setup/tickets", "run onced connect again with an --instance")
-	m.refuses("install ROOT/setup/jobs", "run onced connect again with an --instance")
+	m.edit("setup/tickets/gateway.yaml", "  routes:\n", "  routes:\n    - match: POST /refunds\n")
+	m.edit("setup/tickets/gateway.yaml", ":3000", ":8080")
+	m.refuses("install ROOT/setup/tickets", "run onced connect tickets --instance 2,")
 
-	before := m.all()
-	m.refuses("connect tickets --setup ROOT/setup --instance 2", "needs both --config and the addresses")
-	m.must(tickets + "10.0.1.3 --instance 2")
-	m.must("connect jobs --setup ROOT/setup --instance 3")
-	m.refuses(tickets+"10.0.1.3 --instance 2", "tickets is already connected")
-	for _, file := range []string{"setup/tickets/gateway-secret", "setup/tickets/gateway-token", "setup/n1/tokens"} {
-		if m.read(file) != before[file] {
-			t.Errorf("%s has changed", file)
+	// The first routes.yaml lacks the new route, whose retries would run again.
+	m.refuses(tickets+"10.0.1.3 --instance 2", "set only --instance")
+	m.refuses("connect tickets --setup ROOT/setup --instance 10", "out of range")
+	m.refuses("connect n1 --setup ROOT/setup --instance 2", "uses names like n1")
+	want := m.all()
+	for file, text := range want {
+		if strings.Contains(file, "tickets") {
+			want[file] = strings.NewReplacer("/etc/onced/", "/etc/onced-2/", "127.0.0.1:8080", "127.0.0.1:8080",
+				":8080", ":8090", " 8080", " 8090", ":8482", ":8492", " 8482", " 8492").Replace(text)
 		}
 	}
-	m.want("setup/tickets-haproxy.cfg", "bind :8444 ", "10.0.1.3:8090")
+	m.must("connect tickets --setup ROOT/setup --instance 2")
+	for file, text := range m.all() {
+		if text != want[file] {
+			t.Errorf("%s has:\n%s\nwant:\n%s", file, text, want[file])
+		}
+	}
 	m.must("install ROOT/setup/tickets")
+	m.want("etc/onced-2/gateway.yaml", "POST /refunds", "0.0.0.0:8090")
+
+	m.refuses("install ROOT/setup/jobs", "run onced connect jobs --instance 3,")
+	m.must("connect jobs --setup ROOT/setup --instance 3")
 	m.must("install ROOT/setup/jobs")
-	m.want("etc/onced-2/gateway.yaml", "service: tickets", "/etc/onced-2/gateway-secret")
-	m.want("etc/onced-3/service.env", "/etc/onced-3/ca.crt")
+	m.want("etc/onced-3/service.env", "/etc/onced-3/ca.crt", "/etc/onced-3/service.env")
+
+	m.otherCluster()
+	m.must("connect billing --setup ROOT/other --instance 2")
+	m.refuses("install ROOT/other/billing", "has the files of the service tickets")
 }
 
 func TestFoldersOfAnotherCluster(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"net"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -29,30 +28,21 @@ func (s *setup) targetsFile(service string) string {
 	return s.prometheusFile("gateways-" + service + ".json")
 }
 
-// otherGateways returns the other services that have gateways.
-func (s *setup) otherGateways(service string) []string {
-	return slices.DeleteFunc(s.foldersWith(gatewayFile), func(name string) bool { return name == service })
-}
-
-// sitePort returns HAProxy's port for a service. HAProxy accepts two frontends on one port, and would send each
+// sitePort returns HAProxy's port for the next service. HAProxy accepts two frontends on one port, and would send each
 // service half of the other's requests.
-func (s *setup) sitePort(service string) int {
-	proxy, _ := readFile(s.path(haproxyFile(service))) // A new service has none.
-	if port, err := strconv.Atoi(valueOf(proxy, "\tbind")); err == nil {
-		return port
-	}
-	earlier := len(s.otherGateways(service))
+func (s *setup) sitePort() int {
+	earlier := len(s.foldersWith(gatewayFile))
 	if earlier == 0 && s.layout.instance == 1 {
 		return 443
 	}
 	return s.layout.Port(8443) + earlier
 }
 
-// checkUnused returns an error if another service has a gateway at the address. HAProxy would send it this service's requests.
-func (s *setup) checkUnused(service, address string) error {
-	for _, other := range s.otherGateways(service) {
+// checkUnused returns an error if a service has a gateway at the address. HAProxy would send it the new service's requests.
+func (s *setup) checkUnused(address string) error {
+	for _, other := range s.foldersWith(gatewayFile) {
 		if targets, _ := readFile(s.path(s.targetsFile(other))); bytes.Contains(targets, []byte(`"`+address+`"`)) {
-			return fmt.Errorf("%s already has a gateway at %s; %s", other, address, sharedMachine)
+			return fmt.Errorf("%s already has a gateway at %s; to share the machine, set --instance to an unused number from 2 to 9", other, address)
 		}
 	}
 	return nil
@@ -66,7 +56,7 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 			return err
 		}
 		address := l.Address(host, healthPort)
-		if err := s.checkUnused(c.Service, address); err != nil {
+		if err := s.checkUnused(address); err != nil {
 			return err
 		}
 		health = append(health, address)
@@ -82,7 +72,7 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 	if err != nil {
 		return err
 	}
-	if err := s.checkPaymentNames(c.Service, settings); err != nil {
+	if err := s.checkPaymentNames(settings); err != nil {
 		return err
 	}
 	text, err := readBlock(c.Config, c.Service, settings.Service == "")
@@ -90,12 +80,10 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 		return err
 	}
 	f[c.Service+"/"+gatewayFile] = s.forGateway(render(gatewayFile, values{"Layout": l, "Block": text}))
-	if !exists(s.path(c.Service, secretFile)) {
-		f[c.Service+"/"+secretFile] = secretfile.Generate()
-	}
+	f[c.Service+"/"+secretFile] = secretfile.Generate()
 	f[s.targetsFile(c.Service)] = s.targets("onced-gateway", health)
 	f[haproxyFile(c.Service)] = render("haproxy.cfg", values{
-		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address, "Port": s.sitePort(c.Service),
+		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address, "Port": s.sitePort(),
 		"Header": header, "Proxies": strings.Join(c.AuthProxy, " "), "GRPC": strings.HasPrefix(block.Upstream, "h2c:"),
 		"Timeout": int((block.LongestTimeout() + proxyMargin).Seconds()),
 	})
@@ -126,8 +114,8 @@ func (c *Connect) accountHeader(account routes.Account) (string, error) {
 }
 
 // checkPaymentNames returns an error if the orders of a new service would be those of another one.
-func (s *setup) checkPaymentNames(name string, settings *routes.Settings) error {
-	for _, service := range s.otherGateways(name) {
+func (s *setup) checkPaymentNames(settings *routes.Settings) error {
+	for _, service := range s.foldersWith(gatewayFile) {
 		file, err := config.ReadRouteFile(s.path(service, gatewayFile))
 		if err != nil {
 			return err

@@ -106,21 +106,23 @@ func (f folder) checkMachine() error {
 	return nil
 }
 
-// sharedMachine is the advice for a service whose place another one has taken.
-const sharedMachine = "to share the machine, run onced connect again with an --instance from 2 to 9 that it does not use yet"
-
 // checkService returns an error if the folder would hide the keys of the service whose files are in dir.
 func (f folder) checkService(dir string) error {
 	if id := valueOf(f.files[gatewayFile], "cluster_id"); f.files[gatewayFile] != nil && id != f.clusterID {
 		return fmt.Errorf("%s and %s in the folder name different clusters; delete this copy, and copy the folder again", gatewayFile, serviceFile)
 	}
 	variables, _ := readFile(dir + "/" + serviceFile)
+	if other := valueOf(variables, "# service"); other != "" && other != f.service {
+		free := f.layout
+		for exists(free.SettingsDir()) {
+			free.instance++
+		}
+		return fmt.Errorf("%s has the files of the service %s; to share the machine, run onced connect %s --instance %d, and copy the folder again; "+
+			"if %[2]s does not belong here, see docs/cluster.md#start-over", dir, other, f.service, free.instance)
+	}
 	settings, _ := readFile(dir + "/" + gatewayFile)
 	if err := f.checkCluster(cmp.Or(valueOf(settings, "cluster_id"), valueOf(variables, "ONCED_CLUSTER_ID"))); err != nil {
 		return err
-	}
-	if other := valueOf(variables, "# service"); other != "" && other != f.service {
-		return fmt.Errorf("%s has the files of the service %s; %s", dir, other, sharedMachine)
 	}
 	secret, err := readFile(dir + "/" + secretFile)
 	if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
@@ -135,8 +137,8 @@ func (f folder) checkCluster(installed string) error {
 	if installed == "" || follows(f.clusterID, installed) {
 		return nil
 	}
-	return fmt.Errorf("this machine uses cluster %s, but the folder is for cluster %s, which is no restore of it and would run all retries again; "+
-		"use the current folder, or, if the installed one was the mistake, see docs/cluster.md#start-over", installed, f.clusterID)
+	return fmt.Errorf("%s is for cluster %s, but the folder is for cluster %s, which is no restore of it and would run all retries again; "+
+		"use the current folder, or, if the installed one was the mistake, see docs/cluster.md#start-over", f.layout.SettingsDir(), installed, f.clusterID)
 }
 
 // setting returns a value in a node's folder, or "".
