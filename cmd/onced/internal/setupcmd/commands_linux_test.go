@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -306,34 +307,27 @@ func TestServicesShareAMachine(t *testing.T) {
 	// Only the machine knows about a library, or another of its addresses.
 	m.must(tickets + "10.0.1.3")
 	m.must("connect jobs --setup ROOT/setup")
-	m.edit("setup/tickets/gateway.yaml", "  routes:\n", "  routes:\n    - match: POST /refunds\n")
-	m.edit("setup/tickets/gateway.yaml", ":3000", ":8080")
-	m.refuses("install ROOT/setup/tickets", "run onced connect tickets --instance 2,")
+	m.refuses("install ROOT/setup/tickets", "connect tickets with --instance 2;")
 
-	// The first routes.yaml lacks the new route, whose retries would run again.
-	m.refuses(tickets+"10.0.1.3 --instance 2", "set only --instance")
-	m.refuses("connect tickets --setup ROOT/setup --instance 10", "out of range")
-	m.refuses("connect n1 --setup ROOT/setup --instance 2", "uses names like n1")
-	want := m.all()
-	for file, text := range want {
-		if strings.Contains(file, "tickets") {
-			want[file] = strings.NewReplacer("/etc/onced/", "/etc/onced-2/", "127.0.0.1:8080", "127.0.0.1:8080",
-				":8080", ":8090", " 8080", " 8090", ":8482", ":8492", " 8482", " 8492").Replace(text)
-		}
+	// The cluster does not respond, so the service could be live, with routes that routes.yaml lacks.
+	m.refuses(tickets+"10.0.1.3 --instance 2", "If it has never run, see docs/cluster.md#start-over")
+	m.refuses("connect tickets --setup ROOT/setup --instance 2", "tickets is already connected")
+	m.write("seats.yaml", strings.Replace(routesFile, "pays: {", "pays: {name: seats, ", 1))
+	m.must("connect seats --setup ROOT/setup --config ROOT/seats.yaml 10.0.1.4")
+	m.want("setup/seats-haproxy.cfg", "bind :8445 ")
+	m.remove("setup/tickets")
+	for _, file := range []string{"setup/n1/tokens", "setup/n2/tokens", "setup/n3/tokens"} {
+		m.write(file, regexp.MustCompile(`.* tickets\n`).ReplaceAllString(m.read(file), ""))
 	}
-	m.must("connect tickets --setup ROOT/setup --instance 2")
-	for file, text := range m.all() {
-		if text != want[file] {
-			t.Errorf("%s has:\n%s\nwant:\n%s", file, text, want[file])
-		}
-	}
+	m.must(tickets + "10.0.1.3 --instance 2")
+	m.want("setup/tickets-haproxy.cfg", "bind :8446 ", "10.0.1.3:8090")
 	m.must("install ROOT/setup/tickets")
-	m.want("etc/onced-2/gateway.yaml", "POST /refunds", "0.0.0.0:8090")
 
-	m.refuses("install ROOT/setup/jobs", "run onced connect jobs --instance 3,")
+	m.refuses("install ROOT/setup/jobs", "connect jobs with --instance 3;")
+	token := valueOf([]byte(m.read("setup/jobs/service.env")), "ONCED_TOKEN")
 	m.must("connect jobs --setup ROOT/setup --instance 3")
 	m.must("install ROOT/setup/jobs")
-	m.want("etc/onced-3/service.env", "/etc/onced-3/ca.crt", "/etc/onced-3/service.env")
+	m.want("etc/onced-3/service.env", "/etc/onced-3/ca.crt", "/etc/onced-3/service.env", token)
 
 	m.otherCluster()
 	m.must("connect billing --setup ROOT/other --instance 2")

@@ -23,20 +23,17 @@ type Connect struct {
 
 	Config    string   `env:"-" placeholder:"FILE" help:"File with the gateway block, which names the routes and the account's source. Without it, the service uses only a library."`
 	AuthProxy []string `placeholder:"IP,..." help:"Addresses or networks of the proxy that sets the header of 'account: header:NAME'. HAProxy removes that header from all other requests."`
-	Instance  int      `placeholder:"N" help:"Number that selects the directory, user, and ports, if services share machines (the cluster's). Alone, it changes that of a connected service."`
+	Instance  int      `placeholder:"N" help:"Number that selects the directory, user, and ports, if services share machines (the cluster's)."`
 	SetupFlag
 }
 
-// Run writes the folder of a new service. It changes an existing one only to add a gateway, or to move it to another instance.
+// Run writes the folder of a new service, or gives a service without a gateway one, or another instance.
 func (c *Connect) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
 	if err != nil {
 		return cli.Refuse(err)
 	}
 	isNew := !exists(s.path(c.Service))
-	if !isNew && c.Instance != 0 && c.Config == "" && len(c.Address) == 0 {
-		return c.move(a, s)
-	}
 	f, err := c.files(a.Ctx, s, isNew)
 	if err != nil {
 		return cli.Refuse(err)
@@ -87,8 +84,8 @@ func (c *Connect) files(ctx context.Context, s *setup, isNew bool) (files, error
 		if c.Instance == 0 {
 			l = existing.layout
 		}
-		f = c.moved(s, existing, l)
-		variables = existing.files[serviceFile]
+		variables = bytes.ReplaceAll(existing.files[serviceFile], []byte(existing.layout.SettingsDir()+"/"), []byte(l.SettingsDir()+"/"))
+		f[c.Service+"/"+serviceFile] = variables
 	}
 	if c.Config == "" {
 		return f, nil
@@ -106,12 +103,12 @@ func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
 	hasGateway := exists(dir+"/"+gatewayFile) || exists(dir+"/"+secretFile)
 	if hasGateway {
 		return fmt.Errorf("%s is already connected, and %s. To change a route, edit %s/%s, and install the folder again. "+
-			"To change its instance, set only --instance", c.Service, alreadyConnected, dir, gatewayFile)
+			"If it has never run, see docs/cluster.md#start-over", c.Service, alreadyConnected, dir, gatewayFile)
 	}
 	if (c.Config == "") != (len(c.Address) == 0) {
 		return errors.New("a gateway needs both --config and the addresses of the service's machines, and a library needs neither")
 	}
-	if !isNew && c.Config == "" {
+	if !isNew && c.Config == "" && c.Instance == 0 {
 		return fmt.Errorf("%s is already connected, and %s is ready for a library; to add a gateway, set --config", c.Service, dir)
 	}
 	if s.hasRoutes(ctx, c.Service) {

@@ -31,11 +31,19 @@ func (s *setup) targetsFile(service string) string {
 // sitePort returns HAProxy's port for the next service. HAProxy accepts two frontends on one port, and would send each
 // service half of the other's requests.
 func (s *setup) sitePort() int {
-	earlier := len(s.foldersWith(gatewayFile))
-	if earlier == 0 && s.layout.instance == 1 {
+	earlier := s.foldersWith(gatewayFile)
+	if len(earlier) == 0 && s.layout.instance == 1 {
 		return 443
 	}
-	return s.layout.Port(8443) + earlier
+	port := s.layout.Port(8443) + len(earlier)
+	hasPort := func(service string) bool {
+		proxy, _ := readFile(s.path(haproxyFile(service))) // Without the file, the port is unknown.
+		return bytes.Contains(proxy, fmt.Appendf(nil, "bind :%d ", port))
+	}
+	for slices.ContainsFunc(earlier, hasPort) { // An operator can have removed a service.
+		port++
+	}
+	return port
 }
 
 // checkUnused returns an error if a service has a gateway at the address. HAProxy would send it the new service's requests.

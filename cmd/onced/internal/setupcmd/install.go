@@ -117,8 +117,8 @@ func (f folder) checkService(dir string) error {
 		for exists(free.SettingsDir()) {
 			free.instance++
 		}
-		return fmt.Errorf("%s has the files of the service %s; to share the machine, run onced connect %s --instance %d, and copy the folder again; "+
-			"if %[2]s does not belong here, see docs/cluster.md#start-over", dir, other, f.service, free.instance)
+		return fmt.Errorf("%s has the files of the service %s; to share the machine, connect %s with --instance %d; "+
+			"to undo an earlier step, see docs/cluster.md#start-over", dir, other, f.service, free.instance)
 	}
 	settings, _ := readFile(dir + "/" + gatewayFile)
 	if err := f.checkCluster(cmp.Or(valueOf(settings, "cluster_id"), valueOf(variables, "ONCED_CLUSTER_ID"))); err != nil {
