@@ -329,6 +329,13 @@ func TestServicesShareAMachine(t *testing.T) {
 	m.must("install ROOT/setup/jobs")
 	m.want("etc/onced-3/service.env", "/etc/onced-3/ca.crt", "/etc/onced-3/service.env", token)
 
+	// An older copy of the setup folder does not know that the service has a gateway.
+	m.remove("setup/payments/gateway.yaml")
+	m.remove("setup/payments/gateway-secret")
+	m.edit("routes.yaml", "name: tickets, ", "")
+	m.must(connectGateway + " --instance 5")
+	m.refuses("install ROOT/setup/payments", "lacks the secret in "+m.root+"/etc/onced/gateway-secret")
+
 	m.otherCluster()
 	m.must("connect billing --setup ROOT/other --instance 2")
 	m.refuses("install ROOT/other/billing", "has the files of the service tickets")

@@ -43,7 +43,7 @@ func (c *Connect) Run(a *cli.App) error {
 		return err
 	}
 	_, err = a.Stdout.Write(render("connect.txt", values{
-		"Dir": s.dir, "Service": c.Service, "New": isNew, "Folders": s.folders(), "Gateway": c.Config != "", "Port": port,
+		"Dir": s.dir, "Service": c.Service, "New": isNew || c.Config == "", "Folders": s.folders(), "Gateway": c.Config != "", "Port": port,
 		"Machines": strings.Join(c.Address, ", "), "Header": len(c.AuthProxy) > 0, "Shared": len(s.foldersWith(serviceFile)) > 1,
 	}))
 	return err
