@@ -19,16 +19,7 @@ func (f File) Replace(path string) error {
 	if err != nil {
 		return err
 	}
-	next, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
-	if err != nil {
-		return err
-	}
-	_, err = next.Write(f.Format())
-	if err = errors.Join(err, copyOwner(next, old), next.Chmod(old.Mode().Perm()), next.Sync(), next.Close()); err == nil {
-		err = os.Rename(next.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(next.Name()))
-	}
-	return durable.SyncDir(filepath.Dir(path))
+	return durable.ReplaceFile(path, f.Format(), func(next *os.File) error {
+		return errors.Join(copyOwner(next, old), next.Chmod(old.Mode().Perm()))
+	})
 }

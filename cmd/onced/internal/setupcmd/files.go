@@ -77,26 +77,14 @@ func (f files) write(dir string) error {
 	return nil
 }
 
-// writeFile replaces a file, so that a crash or a reload finds either its old or its new content. With the group -1, the
-// file gets the usual one.
+// writeFile replaces a file atomically, and creates its directory. If group is -1, the file gets the default group.
 func writeFile(path string, content []byte, mode fs.FileMode, group int) error {
-	dir := filepath.Dir(path)
-	if err := durable.MkdirAll(dir); err != nil {
+	if err := durable.MkdirAll(filepath.Dir(path)); err != nil {
 		return err
 	}
-	next, err := os.CreateTemp(dir, ".new-*")
-	if err != nil {
-		return err
-	}
-	_, err = next.Write(content)
-	err = errors.Join(err, next.Chown(-1, group), next.Chmod(mode), next.Sync(), next.Close())
-	if err == nil {
-		err = os.Rename(next.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(next.Name()))
-	}
-	return durable.SyncDir(dir)
+	return durable.ReplaceFile(path, content, func(next *os.File) error {
+		return errors.Join(next.Chown(-1, group), next.Chmod(mode))
+	})
 }
 
 func exists(path string) bool {
