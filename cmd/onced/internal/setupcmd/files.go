@@ -95,8 +95,6 @@ func exists(path string) bool {
 //go:embed templates
 var templateFiles embed.FS
 
-var templates = template.Must(template.New("").Option("missingkey=error").ParseFS(templateFiles, "templates/*"))
-
 // alerts is a copy of deploy/alerts.yaml, which scripts/reference writes.
 //
 //go:embed alerts.yaml
@@ -107,8 +105,9 @@ type values map[string]any
 
 // render panics if the template does not fit its values, which no input can cause.
 func render(name string, v values) []byte {
+	t := template.Must(template.ParseFS(templateFiles, "templates/"+name)).Option("missingkey=error")
 	var text bytes.Buffer
-	if err := templates.ExecuteTemplate(&text, name, v); err != nil {
+	if err := t.Execute(&text, v); err != nil {
 		panic(err)
 	}
 	return text.Bytes()
