@@ -67,6 +67,14 @@ func SuccessorID(old, fresh string) string {
 	return old[generation:] + fresh[:generation]
 }
 
+// SameParent reports whether two clusters are the same, or were restored or recovered from the same cluster.
+func SameParent(a, b string) bool {
+	if !IsClusterID(a) || !IsClusterID(b) {
+		return false
+	}
+	return a[:len(a)-generation] == b[:len(b)-generation]
+}
+
 // Descends reports whether the cluster id comes from the cluster old by one to three restores or recoveries.
 func Descends(id, old string) bool {
 	if id == old || !IsClusterID(id) || !IsClusterID(old) {

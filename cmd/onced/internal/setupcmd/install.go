@@ -87,7 +87,7 @@ func (f folder) checkMachine() error {
 	}
 	dir := f.layout.SettingsDir()
 	if f.node == "" {
-		return cmp.Or(f.checkService(dir), f.checkOtherInstances())
+		return f.checkService(dir)
 	}
 	settings, _ := readFile(dir + "/" + nodeFile) // planUpdate reports a file that cannot be read.
 	if err := f.checkCluster(valueOf(settings, "cluster_id")); err != nil {
@@ -124,32 +124,29 @@ func (f folder) checkService(dir string) error {
 	if err := f.checkCluster(cmp.Or(valueOf(settings, "cluster_id"), valueOf(variables, "ONCED_CLUSTER_ID"))); err != nil {
 		return err
 	}
-	return f.checkSecret(dir)
+	return f.checkSecret()
 }
 
-// checkOtherInstances returns an error if the service already has another secret in another instance on this machine.
-func (f folder) checkOtherInstances() error {
+// checkSecret returns an error if the service already has another gateway secret on this machine, in any instance.
+func (f folder) checkSecret() error {
 	for instance := 1; instance <= maxInstance; instance++ {
 		dir := layout{f.layout.root, instance}.SettingsDir()
-		variables, _ := readFile(dir + "/" + serviceFile)
-		if valueOf(variables, "# service") != f.service || !follows(f.clusterID, valueOf(variables, "ONCED_CLUSTER_ID")) {
+		if instance != f.layout.instance && !f.isInstalledIn(dir) {
 			continue
 		}
-		if err := f.checkSecret(dir); err != nil {
-			return err
+		secret, err := readFile(dir + "/" + secretFile)
+		if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
+			return fmt.Errorf("the folder lacks the secret in %s/%s, so retries would not match their keys; "+
+				"use the folder that this machine was set up with, or see docs/changes.md#change-the-secret", dir, secretFile)
 		}
 	}
 	return nil
 }
 
-// checkSecret returns an error if dir has another gateway secret than the folder.
-func (f folder) checkSecret(dir string) error {
-	secret, err := readFile(dir + "/" + secretFile)
-	if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
-		return fmt.Errorf("the folder lacks the secret in %s/%s, so retries would not match their keys; "+
-			"use the folder that this machine was set up with, or see docs/changes.md#change-the-secret", dir, secretFile)
-	}
-	return nil
+// isInstalledIn reports whether dir has the files of the same service, for this cluster or one that it follows.
+func (f folder) isInstalledIn(dir string) bool {
+	variables, _ := readFile(dir + "/" + serviceFile)
+	return valueOf(variables, "# service") == f.service && follows(f.clusterID, valueOf(variables, "ONCED_CLUSTER_ID"))
 }
 
 // checkCluster returns an error unless the folder's cluster can take the place of the machine's, which can be "".

@@ -113,10 +113,5 @@ func (f *folder) identify() (err error) {
 // follows reports whether the cluster id is the cluster old, or can take its place: it was restored or recovered from old,
 // or from the same cluster as old. Such a cluster has a gap for the keys that it lacks.
 func follows(id, old string) bool {
-	// Restores of one cluster differ only in the digits that wire.SuccessorID appends.
-	const inherited = 24
-	if !wire.IsClusterID(id) || !wire.IsClusterID(old) {
-		return false
-	}
-	return id[:inherited] == old[:inherited] || wire.Descends(id, old)
+	return wire.SameParent(id, old) || wire.Descends(id, old)
 }
