@@ -25,7 +25,7 @@ func selfSign(t *testing.T, cert, key, ip string) {
 	}
 }
 
-// TestGatewayReportsRejectedCertificate renews a self-signed certificate, of which the gateway has the old version.
+// TestGatewayReportsRejectedCertificate renews a self-signed certificate while the gateway trusts only the old one.
 func TestGatewayReportsRejectedCertificate(t *testing.T) {
 	t.Parallel()
 	cert, key := writeFile(t, ""), writeFile(t, "")

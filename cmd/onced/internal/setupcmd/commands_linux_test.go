@@ -191,7 +191,7 @@ func TestSecretsGoOnlyWhereNeeded(t *testing.T) {
 		}
 		slices.Sort(found)
 		if got := strings.Join(found, " "); got != want {
-			t.Errorf("%s is in %s, want %s", file, got, want)
+			t.Errorf("found the secret of %s in %s, want it in %s", file, got, want)
 		}
 		if info, err := os.Stat(m.root + "/setup/" + file); err != nil || info.Mode() != 0o600 {
 			t.Errorf("%s is not private: %v, %v", file, info, err)
@@ -245,7 +245,7 @@ func TestSecondCluster(t *testing.T) {
 	m.write("second/n1/encryption-keys", "left over from a copy of the first cluster's folder")
 	m.must("install ROOT/second/n1")
 	if exists(m.root + "/etc/onced-2/encryption-keys") {
-		t.Error("a file that no setting names was installed")
+		t.Error("installed a file that the settings do not mention")
 	}
 	m.must("install ROOT/second/payments")
 	m.want("etc/onced-2/onced.yaml", "/var/lib/onced-2\n", "/var/backups/onced-2\n", "0.0.0.0:8490", "n3=NET3:8491")

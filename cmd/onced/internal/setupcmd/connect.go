@@ -27,7 +27,7 @@ type Connect struct {
 	SetupFlag
 }
 
-// Run writes the folder of a new service, or gives a service without a gateway one, or another instance.
+// Run writes the folder of a new service. If the service exists and has no gateway, Run can add one or change the instance.
 func (c *Connect) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
 	if err != nil {

@@ -29,8 +29,8 @@ const (
 // serviceFiles names the content of a service's folder for people.
 const serviceFiles = serviceFile + ", ca.crt, and the files whose names begin with gateway"
 
-// files contains the contents of files by their relative paths. A command collects them first, so that it has written
-// nothing when it refuses.
+// files contains the contents of files by their relative paths. A command collects all its files before it
+// writes any, so that a refusal changes nothing.
 type files map[string][]byte
 
 // readFiles returns the files in a directory, without those that are hidden.
@@ -57,7 +57,7 @@ func readFiles(dir string) (files, error) {
 	return f, nil
 }
 
-// readFile decodes the files that the commands edit. It leaves all others unchanged, because each byte of a secret can count.
+// readFile reads the files that the commands edit as text. It returns all others byte for byte, because decoding could change a secret.
 func readFile(path string) ([]byte, error) {
 	if isSettings(path) || slices.Contains([]string{addressFile, "tokens"}, filepath.Base(path)) {
 		return textfile.Read(path)

@@ -28,8 +28,8 @@ func (s *setup) targetsFile(service string) string {
 	return s.prometheusFile("gateways-" + service + ".json")
 }
 
-// sitePort returns HAProxy's port for the next service. HAProxy accepts two frontends on one port, and would send each
-// service half of the other's requests.
+// sitePort returns HAProxy's port for the next service. Each service needs its own, because HAProxy would
+// split the requests between two frontends on the same port.
 func (s *setup) sitePort() int {
 	earlier := s.foldersWith(gatewayFile)
 	if len(earlier) == 0 && s.layout.instance == 1 {
@@ -100,7 +100,7 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 
 var plainHeader = regexp.MustCompile(`^[\w-]+$`)
 
-// accountHeader returns the header that the gateway believes without a check, or "" if there is none.
+// accountHeader returns the name of the header that the gateway trusts for the account, or "" if it trusts none.
 func (c *Connect) accountHeader(account routes.Account) (string, error) {
 	switch trusted := !account.Single() && !account.FromCredentials(); {
 	case !trusted && len(c.AuthProxy) > 0:

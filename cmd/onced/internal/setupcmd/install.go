@@ -27,7 +27,7 @@ func (*Install) Help() string {
 		"In a file that it keeps, it still updates the cluster's ID and addresses."
 }
 
-// Run copies the folder's files to their directory, and lets the node or the gateway use them.
+// Run copies the folder's files to their directory, and then starts or reloads the node or the gateway.
 func (c *Install) Run(a *cli.App) error {
 	f, err := readFolder(c.Folder)
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 // refusalTime is how long a process can take to refuse its settings.
 const refusalTime = 1500 * time.Millisecond
 
-// start starts the unit of an installed folder, or lets it take the changes.
+// start starts the unit of an installed folder. If the unit is running, start reloads or restarts it.
 func (f folder) start(a *cli.App, u *update) error {
 	command := "serve --config " + u.dir + "/" + nodeFile
 	// A restart of a member could cost the majority, and a member needs no new list of peers.

@@ -46,7 +46,7 @@ func planUpdate(f folder) (*update, error) {
 	if content, err := textfile.Read(u.dir + "/" + digestsFile); err == nil {
 		_ = json.Unmarshal(content, &u.digests) // Without the digests, each difference is refused.
 	}
-	// A file that no setting names can be a secret from an earlier copy of another folder.
+	// Skip the files that the settings do not mention. They can be secrets left over from an earlier copy of another folder.
 	settings := slices.Concat(f.files[nodeFile], f.files[gatewayFile], f.files[serviceFile])
 	for _, name := range f.files.names() {
 		if !isSettings(name) && !bytes.Contains(settings, []byte(u.dir+"/"+name)) {
