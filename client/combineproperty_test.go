@@ -46,6 +46,8 @@ func newFaultyClient(t *testing.T, seed uint64) *combining {
 	})
 	n.delay = func() time.Duration { return time.Duration(below(20)) * time.Millisecond }
 	c := newCombining(t, n)
+	// The delays ignore cancellation, so a probe of the closed client can still be in one.
+	t.Cleanup(func() { time.Sleep(time.Second) })
 	c.before = func(*http.Request) *http.Response {
 		time.Sleep(time.Duration(below(3)) * time.Millisecond)
 		return nil
