@@ -5,16 +5,14 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"runtime"
 	"testing"
 )
 
 // Source returns a new directory with the files of a commit, except for those in e2e.
 func Source(t testing.TB, commit string) string {
 	t.Helper()
-	_, here, _, _ := runtime.Caller(0)
-	root := filepath.Join(filepath.Dir(here), "..", "..")
+	prepareForPrograms()
+	root := repository()
 	if exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		t.Skipf("needs a Git clone that contains commit %s; run git fetch --unshallow", commit)
 	}

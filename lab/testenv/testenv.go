@@ -3,6 +3,9 @@
 //
 // CI fails if a test is skipped, unless the message starts with "not in this run:". Every
 // other message names what is missing and how to get it.
+//
+// Once a test has asked this package for a program, go test does not cache the result, and the test uses the npm and Python
+// packages that scripts/test setup has installed.
 package testenv
 
 import (
@@ -12,7 +15,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -29,6 +31,7 @@ func NotInThisRun(t testing.TB, reason string) {
 // Processes skips a test that starts processes if the flag -short is set.
 func Processes(t testing.TB) {
 	t.Helper()
+	prepareForPrograms()
 	if testing.Short() {
 		NotInThisRun(t, "-short leaves out tests that start processes")
 	}
@@ -79,7 +82,7 @@ func Python(t testing.TB, modules ...string) {
 	Programs(t, "python3")
 	list := strings.Join(modules, ", ")
 	if out, err := exec.Command("python3", "-c", "import "+list).CombinedOutput(); err != nil {
-		t.Skipf("needs the Python modules %s, which scripts/test --all installs (Debian package python3-venv): %s", list, out)
+		t.Skipf("needs the Python modules %s, which scripts/test setup installs (Debian package python3-venv): %s", list, out)
 	}
 }
 
@@ -91,7 +94,7 @@ func NodeModules(t testing.TB, packages ...string) string {
 	dir := os.Getenv("ONCED_NODE_MODULES")
 	for _, name := range packages {
 		if _, err := os.Stat(filepath.Join(dir, name)); dir == "" || err != nil {
-			t.Skipf("needs %s in ONCED_NODE_MODULES, which scripts/test --all installs (Debian package npm)", name)
+			t.Skipf("needs %s in ONCED_NODE_MODULES, which scripts/test setup installs (Debian package npm)", name)
 		}
 	}
 	dir, err := filepath.Abs(dir)
@@ -117,6 +120,7 @@ func Root(t testing.TB, action string, err error) {
 // use cgo. Binary links to the file in ONCED_BINARY if that is such a build, and otherwise builds
 // the command.
 func Binary(dir string) (string, error) {
+	prepareForPrograms()
 	path := filepath.Join(dir, "onced")
 	if built := os.Getenv("ONCED_BINARY"); built != "" {
 		info, err := buildinfo.ReadFile(built)
@@ -130,9 +134,8 @@ func Binary(dir string) (string, error) {
 			return path, os.Symlink(built, path)
 		}
 	}
-	_, here, _, _ := runtime.Caller(0)
 	build := exec.Command("go", "build", "-o", path, "./cmd/onced")
-	build.Dir, build.Env = filepath.Join(filepath.Dir(here), "..", ".."), append(os.Environ(), "CGO_ENABLED=0")
+	build.Dir, build.Env = repository(), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building onced: %w\n%s", err, out)
 	}
