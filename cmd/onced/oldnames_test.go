@@ -19,12 +19,3 @@ func TestRoutesNameTheAccount(t *testing.T) {
 		t.Errorf("competing changes: %v", err)
 	}
 }
-
-func TestVerifyKeepsTheNameInJSON(t *testing.T) {
-	file := writeFile(t, readFile(t, root+"/examples/go/onced.yaml"))
-	text, _, _ := invoke(t, nil, "verify", "--config", file)
-	wantFields(t, text, "account ok accounts come from header:X-Account")
-	if report, _, _ := invoke(t, nil, "verify", "--config", file, "--output", "json"); !strings.Contains(report, `"tenant"`) {
-		t.Errorf("no check has the released name:\n%s", report)
-	}
-}

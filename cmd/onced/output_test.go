@@ -1,17 +1,19 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
-	"io"
 	"log"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/signal"
 	"regexp"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 )
@@ -19,8 +21,10 @@ import (
 // TestErrorIsLastLine reports a fatal error while a command runs, as the goroutine of a failed disk does. The command
 // then continues to log, as it does until the process has ended.
 func TestErrorIsLastLine(t *testing.T) {
-	upstream, _ := countingUpstream(t)
-	file := writeFile(t, routes(upstream, "POST /charge"))
+	service := httptest.NewServer(http.NotFoundHandler())
+	defer service.Close()
+	upstream := service.URL
+	file := writeFile(t, "gateway: {addr: '127.0.0.1:0', upstream: '"+upstream+"', tenant: 'header:X-Account', routes: [{match: POST /charge}]}")
 	for _, tc := range []struct {
 		args    []string
 		started string // a part of the line with the gateway's address
@@ -33,27 +37,56 @@ func TestErrorIsLastLine(t *testing.T) {
 			restoreProcess(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			reader, writer := io.Pipe()
+			reader, writer, err := os.Pipe() // Its buffer holds the rest of the log.
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer reader.Close()
+			reader.SetReadDeadline(time.Now().Add(time.Minute))
 			a := &cli.App{Ctx: ctx, Stdout: writer, Stderr: writer}
-			p := &process{done: make(chan struct{}), more: make(chan struct{})}
-			go func() { p.read(reader); close(p.done) }()
 			go func() { run(a, tc.args); writer.Close() }()
-			line := p.waitLine(t, tc.started)
-			gateway := regexp.MustCompile(`(?:gateway=|POST )(http://[\d.:]+)`).FindStringSubmatch(line)[1]
+			lines := bufio.NewScanner(reader)
+			for !strings.Contains(lines.Text(), tc.started) {
+				if !lines.Scan() {
+					t.Fatalf("the log ended without %q (error: %v)", tc.started, lines.Err())
+				}
+			}
+			gateway := regexp.MustCompile(`(?:gateway=|POST )(http://[\d.:]+)`).FindStringSubmatch(lines.Text())[1]
 
 			a.Exit(errors.New("no space left on device"))
 
-			sendCharge(t, gateway, "acme", "", "{}").want(t, "request without a key", http.StatusBadRequest, "")
+			sendWithoutKey(t, gateway)
 			log.Print("a library logs")
 			if code := a.Exit(cli.Refuse(errors.New("a consequence"))); code != exitFailed {
 				t.Errorf("a second error changed the exit code to %d", code)
 			}
 			cancel()
-			<-p.done
-			if p.lines[len(p.lines)-1] != "onced: no space left on device" {
-				t.Errorf("the error is not the last line:\n%s", strings.Join(p.lines, "\n"))
+			var rest string
+			for lines.Scan() {
+				rest += "\n" + lines.Text()
+			}
+			if !strings.HasSuffix(rest, "\nonced: no space left on device") || lines.Err() != nil {
+				t.Errorf("the error is not the last line (error: %v):%s", lines.Err(), rest)
 			}
 		})
+	}
+}
+
+// sendWithoutKey sends a request that the gateway refuses and logs.
+func sendWithoutKey(t *testing.T, gateway string) {
+	t.Helper()
+	r, err := http.NewRequest(http.MethodPost, gateway+"/charge", strings.NewReader("{}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header.Set("X-Account", "acme")
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusBadRequest {
+		t.Errorf("a request without a key gets %s", response.Status)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Command app is the application for go-redis that the tests in e2e run. e2e/redisapps/README.md describes it.
+// Command app is the application for go-redis that the tests in e2e run. e2e/redis/apps/README.md describes it.
 package main
 
 import (

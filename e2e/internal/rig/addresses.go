@@ -1,0 +1,27 @@
+//go:build e2e
+
+package rig
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/lab/nodes"
+)
+
+// FreePort returns the port of a free address.
+func FreePort(t *testing.T) string {
+	t.Helper()
+	_, port, _ := strings.Cut(FreeAddr(t), ":")
+	return port
+}
+
+// FreeAddr returns an address for a process.
+func FreeAddr(t *testing.T) string {
+	t.Helper()
+	addr, err := nodes.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return addr
+}

@@ -1,0 +1,11 @@
+//go:build e2e
+
+package rig
+
+import (
+	"github.com/onced/onced/internal/seeded"
+)
+
+// Choices makes the random decisions of tests, such as which node gets a request. It is no source of unique names,
+// because every process draws the same values.
+var Choices = seeded.New(1)

@@ -1,0 +1,87 @@
+//go:build e2e
+
+package manual
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/provider"
+)
+
+// TestSharedNameOfOrders starts two services that both have an order 7, and applies the cure in docs/cluster.md.
+func TestSharedNameOfOrders(t *testing.T) {
+	t.Parallel()
+	g, node := newGuide(t), rig.StartNode(t, nil)
+	g.exports = "export ONCED_NODES=" + node.API
+	start := func(name, pays string) *rig.Process {
+		service, err := provider.New("127.0.0.1:0", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { service.Close() })
+		return startService(t, node, name, service.URL(), "match: 'POST /orders/{order}/pay', "+strings.TrimSpace(pays))
+	}
+	cured := g.settings("pays: {name: tickets")
+	shared := strings.Replace(cured, "name: tickets, ", "", 1)
+	shop, tickets := start("shop", shared), start("tickets", shared)
+	tickets.WaitLine(t, "share the name", "its own name")
+	out := g.run(1, "onced doctor", `note: two services share the name "payment"`, "doctor", "doctor || true")
+	rig.WantFields(t, out, "routes note")
+
+	tickets.Kill()
+	for i, gateway := range []*rig.Process{shop, start("tickets", cured)} {
+		for click, want := range []string{`"charge"`, "guard_already_done"} {
+			pay := fmt.Sprintf("curl -s -X POST %s/orders/7/pay -H 'X-Account: ann' -H 'Idempotency-Key: %d-%d'", gateway.Gateway, i, click)
+			if out, _ := g.shell(1, pay); !strings.Contains(out, want) {
+				t.Errorf("%s: want %s in %s", pay, want, out)
+			}
+		}
+	}
+	rig.WantFields(t, g.run(1, "onced doctor", "", "doctor", "doctor || true"), "routes ok")
+}
+
+// startService starts a gateway with one route, and waits until it is ready.
+func startService(t *testing.T, node *rig.Process, name, upstream, route string) *rig.Process {
+	const config = "gateway: {service: %s, addr: '127.0.0.1:0', upstream: '%s', account: 'header:X-Account', routes: [{%s}]}\n"
+	gateway := rig.StartGateway(t, node.API, rig.WriteFile(t, fmt.Sprintf(config, name, upstream, route)))
+	rig.WaitReady(t, gateway.API)
+	return gateway
+}
+
+// TestLookupStaysInItsService sends requests for one host and one order to the gateways of two services.
+func TestLookupStaysInItsService(t *testing.T) {
+	t.Parallel()
+	g, node := newGuide(t), rig.StartNode(t, nil)
+	const route = "match: 'POST /orders/{order}/refund', labels: {order: 'path:order'}, once_per: order, lookup: 'GET /refunds/{key}'"
+	var refunds atomic.Int64
+	failing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			refunds.Add(1)
+		}
+		w.WriteHeader(http.StatusBadGateway)
+	}))
+	defer failing.Close()
+	other, requests := rig.CountingUpstream(t)
+	refund := func(gateway *rig.Process, key, want string) {
+		t.Helper()
+		const curl = "curl -si -X POST %s/orders/7/refund -H 'Host: shop.example' -H 'X-Account: ann' -H 'Idempotency-Key: %s'"
+		if out, _ := g.shell(1, fmt.Sprintf(curl, gateway.Gateway, key)); !strings.Contains(out, want) {
+			t.Errorf("%s: want %s in %s", key, want, out)
+		}
+	}
+	a := startService(t, node, "a", failing.URL, route)
+	refund(a, "first", "502")
+	b := startService(t, node, "b", other, route)
+	refund(b, "second", `"guard_outcome_unknown"`)
+	refund(b, "first", `"outcome_unknown"`)
+	refund(a, "first", `"outcome_unknown"`)
+	if refunds.Load() != 1 || requests.Load() != 0 {
+		t.Errorf("got %d refunds, and %d requests at the other service", refunds.Load(), requests.Load())
+	}
+}

@@ -1,0 +1,129 @@
+//go:build e2e && linux
+
+package mistakes
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/lab/nodes"
+)
+
+// withOncePer returns a route whose guard reads the order of a payment.
+func withOncePer(route nodes.Settings) nodes.Settings {
+	return with(route, nodes.Settings{"labels": nodes.Settings{"order": "body:/order"}, "once_per": "order"})
+}
+
+// wantNewKeyGets pays again with a new key, and verifies that a gateway refuses that with a status and a text.
+func (b *bank) wantNewKeyGets(t *testing.T, p payment, g *nodes.Node, status int, text string) {
+	t.Helper()
+	rig.Eventually(t, func() error { // A node can be without a leader for a moment.
+		r, err := http.NewRequest(http.MethodPost, "http://"+g.Gateway+p.path, strings.NewReader(fmt.Sprintf(`{"order":%q}`, p.key)))
+		if err != nil {
+			return err
+		}
+		r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {"again-" + p.key}, "X-Account": {p.account}}
+		before := b.count(p)
+		got, err := rig.GatewayClient.Do(r)
+		if err != nil {
+			return err
+		}
+		defer got.Body.Close()
+		body, err := io.ReadAll(got.Body)
+		if b.count(p) != before {
+			t.Fatalf("%s has charged %v with a new key", g.Name, p)
+		}
+		if got.StatusCode != status || !strings.Contains(string(body), text) {
+			return fmt.Errorf("%s responded with %d %s, %v", g.Name, got.StatusCode, body, err)
+		}
+		return nil
+	})
+}
+
+// TestMistakeGuardRollout adds a guard to one gateway after the other, and then goes back to the old file.
+func TestMistakeGuardRollout(t *testing.T) {
+	t.Parallel()
+	b, secret, c := newBank(t), rig.NewSecret(t), rig.NewCluster(t, 1, nil)
+	startNew(c)
+	plain, guarded := named(b.block(accountRoute("/pay")), "shop"), named(b.block(withOncePer(accountRoute("/pay"))), "shop")
+	var gateways []*nodes.Node
+	for i := range 3 {
+		gateways = append(gateways, startStandalone(c, newStandalone(c, fmt.Sprint("g", i+1), secret, plain)))
+	}
+	reloaded, restarted, last := gateways[0], gateways[1], gateways[2]
+	old, paid := payments("/pay", "old"), payments("/pay", "paid")
+	b.wantOnce(t, old, gateways...)
+
+	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, guarded), "reloaded the routes"))
+	b.wantOnce(t, paid, reloaded)
+	setGateway(restarted, guarded)
+	b.wantNewKeyGets(t, paid[0], startStandalone(c, restarted), 409, "guard_already_done")
+	b.wantOnce(t, old, reloaded, restarted)
+	b.wantOnce(t, payments("/pay", "meanwhile"), last)
+	if text := last.LogTail(1000) + c.Operate("status").Want(t, 0).Text; strings.Contains(text, "responds with 503") || strings.Contains(text, "a gap") {
+		t.Errorf("the rollout has caused a refusal or a gap:\n%s", text)
+	}
+
+	const harm = "paid orders could be paid again"
+	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, plain), "reload failed", "once_per (", harm))
+	b.wantNewKeyGets(t, paid[0], reloaded, 409, "guard_already_done")
+	setGateway(restarted, plain)
+	b.wantNewKeyGets(t, paid[0], startStandalone(c, restarted), 503, "")
+	c.Await([]string{"status"}, "degraded", harm)
+	acceptRoutes(c, "10 live keys", "IS LOST: "+harm, "do not wait")
+	b.wantOnce(t, append(paid, payments("/pay", "later")...), gateways...)
+	if text := c.Await([]string{"routes"}, "retired").Text + c.Operate("status").Text; strings.Contains(text, "a gap") {
+		t.Errorf("the removal has opened a gap:\n%s", text)
+	}
+}
+
+// guardDuringUpgrade gives a route a guard while one node still runs the binary old. ONCED_E2E_EARLIER can name another one.
+func guardDuringUpgrade(t *testing.T, old string) {
+	old = cmp.Or(os.Getenv("ONCED_E2E_EARLIER"), old)
+	b, secret := newBank(t), rig.NewSecret(t)
+	c := rig.NewCluster(t, 3, func(n *nodes.Node) { n.Binary = old })
+	c.StartNodes()
+	upgrade := func(n *nodes.Node) {
+		c.Must(n.Stop(nodes.StopTimeout))
+		n.Binary = ""
+		c.StartNodes(n)
+	}
+	upgrade(c.Nodes[1])
+	upgrade(c.Nodes[2])
+	plain := named(b.block(plainRoute("/pay"), plainRoute("/refund")), "shop")
+	guarded := named(b.block(withOncePer(plainRoute("/pay")), plainRoute("/refund")), "shop")
+	start := func(name string, block nodes.Settings, n *nodes.Node) *nodes.Node {
+		g := newStandalone(c, name, secret, block)
+		g.Settings["nodes"] = "http://" + n.API
+		return startStandalone(c, g)
+	}
+	reloaded, unchanged := start("reloaded", plain, c.Nodes[1]), start("unchanged", plain, c.Nodes[2])
+	before, paid := payments("/pay", "before"), payments("/pay", "paid")
+	b.wantOnce(t, before, reloaded, unchanged)
+	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, guarded), "reloaded the routes"))
+	started := start("started", guarded, c.Nodes[0])
+	for _, g := range []*nodes.Node{reloaded, started} {
+		b.wantRefused(t, paid[:2], g)
+		b.wantOnce(t, payments("/refund", g.Name), g)
+		awaitLog(t, g, "responds with 503 until all nodes are upgraded")
+	}
+	b.wantOnce(t, payments("/pay", "meanwhile"), unchanged)
+	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, plain), "reloaded the routes")) // The operator can back out.
+	b.wantOnce(t, before, reloaded)
+	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, guarded), "reloaded the routes"))
+
+	upgrade(c.Nodes[0])
+	for _, g := range []*nodes.Node{reloaded, started} {
+		b.wantOnce(t, append(before, paid...), g)
+		b.wantNewKeyGets(t, paid[0], g, 409, "guard_already_done")
+	}
+	// Below feature level 4, the cluster has not remembered the third gateway, so it may refuse it until it has the guard, too.
+	c.Must(rig.ContainsAll(reloadGateway(c, unchanged, guarded), "reloaded the routes"))
+	b.wantOnce(t, payments("/pay", "after"), unchanged)
+}
