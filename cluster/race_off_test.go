@@ -4,8 +4,7 @@ package cluster_test
 
 import "time"
 
-// TestMain reduces these values for -short.
-var (
+const (
 	hour         = time.Hour // for leases in virtual time
-	defaultSeeds = 6         // for TestRandom
+	defaultSeeds = 40        // for TestRandom and TestPowerCut
 )

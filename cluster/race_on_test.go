@@ -6,7 +6,7 @@ import "time"
 
 // The race detector makes the nodes ten times as slow, so tests in virtual time use shorter leases
 // and fewer seeds.
-var (
+const (
 	hour         = 20 * time.Minute
 	defaultSeeds = 2
 )

@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -17,15 +16,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/lab/nodes"
-	"github.com/onced/onced/lab/testenv"
 )
-
-func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
-		hour, defaultSeeds = 20*time.Minute, 1
-	}
-	m.Run()
-}
 
 // testCluster runs nodes in this process, which are connected over TCP.
 type testCluster struct {
@@ -37,12 +28,9 @@ type testCluster struct {
 }
 
 // startCluster starts a cluster and waits until its nodes are ready. adjust can change each node's
-// configuration.
+// configuration. A test with several nodes belongs in a file with the tag slow, unless it runs in virtual time.
 func startCluster(t testing.TB, nodes int, adjust func(i int, c *cluster.Config)) *testCluster {
 	t.Helper()
-	if nodes > 1 && testing.Short() {
-		testenv.NotInThisRun(t, "-short runs clusters of several nodes only in virtual time")
-	}
 	c := &testCluster{t: t, nodes: make([]*cluster.Node, nodes)}
 	c.adjust = func(i int, cfg *cluster.Config) {
 		// A busy machine can pause the process for longer than the default, and the leader would step down.

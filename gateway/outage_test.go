@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -159,10 +158,10 @@ func overload(rate int) outage {
 	}}
 }
 
-// TestOutage checks the table in docs/gateway.md#when-your-service-fails. With ONCED_LONG, it also measures the column without
-// the breaker, and the rows that only document a limit.
-func TestOutage(t *testing.T) {
-	long := os.Getenv("ONCED_LONG") != ""
+// TestOutage checks the table in docs/gateway.md#when-your-service-fails.
+func TestOutage(t *testing.T) { testOutage(t, false) }
+
+func testOutage(t *testing.T, long bool) {
 	for _, c := range []struct {
 		name     string
 		after    time.Duration
@@ -200,9 +199,11 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-func TestOverloadedService(t *testing.T) {
+func TestOverloadedService(t *testing.T) { testOverloadedService(t, false) }
+
+func testOverloadedService(t *testing.T, long bool) {
 	rates := []int{15}
-	if os.Getenv("ONCED_LONG") != "" {
+	if long {
 		rates = []int{6, 15, 30, 100}
 	}
 	for _, rate := range rates {
@@ -264,8 +265,12 @@ func TestSlowerService(t *testing.T) {
 }
 
 func TestBreakerLeavesAWorkingServiceAlone(t *testing.T) {
+	testBreakerLeavesAWorkingServiceAlone(t, false)
+}
+
+func testBreakerLeavesAWorkingServiceAlone(t *testing.T, long bool) {
 	lasts := 30 * time.Second
-	if os.Getenv("ONCED_LONG") != "" {
+	if long {
 		lasts = 10 * time.Minute
 	}
 	for _, c := range []struct {

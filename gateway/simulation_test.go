@@ -43,9 +43,6 @@ func TestSimulation(t *testing.T) {
 
 // simulate calls run in virtual time for count seeds.
 func simulate(t *testing.T, count int, run func(*simulation)) {
-	if testing.Short() {
-		count /= 4
-	}
 	for seed := range seeds.All(t, count) {
 		if t.Failed() {
 			break

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -206,7 +205,9 @@ func queued(n int, pause time.Duration, workers int, takes, start time.Duration)
 
 // TestOrdinaryTraffic verifies that the breaker loses no request that the service can answer in time. Release 1.1.0 serves
 // all of them.
-func TestOrdinaryTraffic(t *testing.T) {
+func TestOrdinaryTraffic(t *testing.T) { testOrdinaryTraffic(t, false) }
+
+func testOrdinaryTraffic(t *testing.T, all bool) {
 	const ms, second = time.Millisecond, time.Second
 	lookup := Route{OnUnknown: "probe", Probe: "GET /charges?key={key}"}
 	long := Route{Timeout: "2m"}
@@ -272,7 +273,7 @@ func TestOrdinaryTraffic(t *testing.T) {
 		{"a hanging endpoint", Route{}, brokenEndpoint(5, call{path: "/reports", takes: time.Hour}, call{}), true},
 		{"a failing account", Route{}, brokenEndpoint(20, call{account: "job"}, call{}), false},
 	} {
-		if !c.quick && os.Getenv("ONCED_LONG") == "" {
+		if !c.quick && !all {
 			continue
 		}
 		t.Run(c.name, func(t *testing.T) {

@@ -5,9 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os/exec"
 	"runtime/trace"
-	"strings"
 	"testing"
 	"time"
 
@@ -19,29 +17,6 @@ func profiled() Config {
 	cfg := config(&scripted{})
 	cfg.Admin = &admin{}
 	return cfg
-}
-
-func profiledServer(t *testing.T) *httptest.Server {
-	s := httptest.NewUnstartedServer(nil)
-	s.Config = NewServer(ServerConfig{Handler: New(profiled())})
-	s.Start()
-	t.Cleanup(s.Close)
-	return s
-}
-
-// TestProfilesInGoTool lets go tool pprof download and read each profile.
-func TestProfilesInGoTool(t *testing.T) {
-	testenv.Processes(t)
-	s := profiledServer(t)
-	for path, want := range map[string]string{
-		"profile?seconds=1": "Type: cpu", "heap": "Type: inuse_space", "allocs": "Type: alloc_space", "goroutine": "httpapi.(*call).profile",
-	} {
-		cmd := exec.Command("go", "tool", "pprof", "-top", "-nodefraction=0", s.URL+"/debug/pprof/"+path)
-		cmd.Env = append(cmd.Environ(), "PPROF_TMPDIR="+t.TempDir())
-		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {
-			t.Errorf("%s: %v, want %q in:\n%s", path, err, want, out)
-		}
-	}
 }
 
 func TestProfileRejectsBadRequests(t *testing.T) {

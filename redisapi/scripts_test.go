@@ -94,3 +94,80 @@ func TestScriptsKeepLock(t *testing.T) {
 	c.expect(":0\n", "EXPIRE", "k", "3000", "GT")
 	c.expect(":1\n", "PERSIST", "k")
 }
+
+// libraryScripts are written in different styles, but do the same as the scripts of libraries.
+var libraryScripts = []struct {
+	keys        int
+	value, time bool // the arguments after the value that is compared
+	text        string
+}{
+	{1, false, true, `return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])`},
+	{1, false, true, `return redis.call('exists', KEYS[1]) < 1 and redis.call('setex', KEYS[1], ARGV[2], ARGV[1])`},
+	{1, false, false, `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`},
+	{1, false, false, `-- unlock
+		if redis.call('GET', KEYS[1]) == ARGV[1]
+		then
+			return redis.call('DEL', KEYS[1]);
+		end
+		return 0`},
+	{1, false, true, `if redis.call("get",KEYS[1])==ARGV[1] then return redis.call("expire",KEYS[1],ARGV[2]) else return 0 end`},
+	{1, false, true, `if redis.call("get",KEYS[1])==ARGV[1] then return redis.call("pexpire",KEYS[1],ARGV[2]) end return 0`},
+	{1, false, true, `if redis.call("GET", KEYS[1]) == ARGV[1] then return redis.call("PEXPIRE", KEYS[1], ARGV[2])
+		elseif redis.call("SET", KEYS[1], ARGV[1], "PX", ARGV[2], "NX") then return 1 else return 0 end`},
+	{1, false, false, `local v = redis.call("GET", KEYS[1])
+		if v == ARGV[1] then return redis.call("DEL", KEYS[1]) elseif v == false then return -1 else return 0 end`},
+	{1, false, true, `local now = redis.call('get', KEYS[1]); if (now == false) then
+		return redis.call('set', KEYS[1], ARGV[1], 'PX', ARGV[2]) and 1 or 0
+		elseif (now == ARGV[1]) then return redis.call('pexpire', KEYS[1], ARGV[2]) else return -1 end`},
+	{1, false, false, `local owner = redis.call('get', KEYS[1])
+		if not owner or owner ~= ARGV[1] then return 0 end
+		redis.call('del', KEYS[1])
+		return 1`},
+	{1, false, true, `local owner = redis.call('get', KEYS[1])
+		if not owner or owner ~= ARGV[1] then return 0 end
+		redis.call('pexpire', KEYS[1], ARGV[2])
+		return 1`},
+	{1, false, true, `local owner = redis.call('get', KEYS[1])
+		if not owner or owner ~= ARGV[1] then return 0 end
+		local expiration = redis.call('pttl', KEYS[1])
+		if not expiration then expiration = 0 end
+		if expiration < 0 then return 0 end
+		local newttl = ARGV[2]
+		if ARGV[3] == "0" then newttl = ARGV[2] + expiration end
+		redis.call('pexpire', KEYS[1], newttl)
+		return 1`},
+	{1, false, true, reacquireIfPositive},
+	{1, false, true, extendIfPositive},
+	{1, false, false, `redis.replicate_commands()
+		if redis.call("get",KEYS[1]) == ARGV[1] then
+			redis.call("del",KEYS[1]) -- release
+			return "ok"
+		else
+			return "lock_lost"
+		end`},
+	{1, false, true, `for i, key in ipairs(KEYS) do
+			if redis.call("exists", key) == 1 then return 0 end -- locked
+		end
+		for i, key in ipairs(KEYS) do redis.call("set", key, ARGV[1], "PX", ARGV[2]) end
+		return #KEYS`},
+	{1, false, true, `for i, key in ipairs(KEYS) do
+			if redis.call("get", key) ~= ARGV[1] then return 0 end
+		end
+		for i, key in ipairs(KEYS) do redis.call("set", key, ARGV[1], "PX", ARGV[2]) end
+		return #KEYS`},
+	{1, false, false, `local count = 0
+		for i, key in ipairs(KEYS) do
+			if redis.call("get", key) == ARGV[1] then
+				redis.pcall("del", key)
+				count = count + 1
+			end
+		end
+		return count`},
+	{2, true, true, `redis.replicate_commands()
+		if redis.call("get", KEYS[1]) == ARGV[1] then
+			redis.call("set", KEYS[2], ARGV[2], "px", ARGV[3])
+			return "ok"
+		else
+			return "lock_lost"
+		end`},
+}

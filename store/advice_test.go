@@ -16,7 +16,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/onced/onced/lab/faultfs"
-	"github.com/onced/onced/lab/testenv"
 )
 
 const usedRecords = 20
@@ -78,7 +77,6 @@ func inOwnProcess(t *testing.T) bool {
 	if os.Getenv("ONCED_TEST_OWN_PROCESS") != "" {
 		return true
 	}
-	testenv.Processes(t)
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=1h")
 	child.Env = append(os.Environ(), "ONCED_TEST_OWN_PROCESS=1")
 	out, _ := child.CombinedOutput()
@@ -92,9 +90,7 @@ func inOwnProcess(t *testing.T) bool {
 
 var blamesData = regexp.MustCompile(`damaged|empty (it|th)|aside|--replace|onced restore`)
 
-// TestSystemErrorIsNotDamage lets the operations of Open fail in turn, and then opens the directory again. It takes
-// every fifth one, with changing errors. With ONCED_LONG, each operation fails with each error.
-func TestSystemErrorIsNotDamage(t *testing.T) {
+func testSystemErrorIsNotDamage(t *testing.T, long bool) {
 	if !inOwnProcess(t) {
 		return
 	}
@@ -109,7 +105,7 @@ func TestSystemErrorIsNotDamage(t *testing.T) {
 		{syscall.EISDIR, "correct the path"}, {syscall.ELOOP, "correct the link"},
 	}
 	rounds, step := 1, int64(5)
-	if os.Getenv("ONCED_LONG") != "" {
+	if long {
 		rounds, step = len(failures), 1
 	}
 	for name, prepare := range map[string]func(*testing.T) string{"used": usedDir, "received": receivedDir} {

@@ -278,7 +278,6 @@ func TestDirectoryHasOneProcess(t *testing.T) {
 		}
 		return
 	}
-	testenv.Processes(t)
 	path = t.TempDir()
 	d := mustOpen(t, path)
 	if _, err := Open(path, Options{Fatal: noFatal(t)}); !errors.Is(err, ErrLocked) {

@@ -16,7 +16,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/onced/onced/lab/faultfs"
-	"github.com/onced/onced/lab/testenv"
 )
 
 // A child is another process that runs this test binary, with a role and a directory. It prints "ack" after each
@@ -42,7 +41,6 @@ type killPoint struct {
 // run runs a child until it dies or ends. It returns the number of acknowledged calls and the last step.
 func (k killPoint) run(t *testing.T, role, path string, env ...string) (acked int, step string, ended bool) {
 	t.Helper()
-	testenv.Processes(t)
 	c := exec.Command(os.Args[0], "-test.run=^TestChild$", "-test.timeout=120s")
 	c.Env = append(append(os.Environ(), childRole+"="+role, "ONCED_TEST_DIR="+path), env...)
 	if !k.parent {

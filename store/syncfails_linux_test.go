@@ -13,8 +13,6 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/onced/onced/lab/testenv"
 )
 
 // failSyncs makes all further syncs of this process fail, while writes succeed. It cannot be undone.
@@ -95,7 +93,6 @@ func childSyncs(t *testing.T, path string) {
 // TestSyncErrorEndsTheProcess makes syncs fail after successful writes. The process must end with a message, without
 // acknowledging the call. The next process finds everything that was acknowledged before.
 func TestSyncErrorEndsTheProcess(t *testing.T) {
-	testenv.Processes(t)
 	stream := filepath.Join(t.TempDir(), "stream")
 	if err := os.WriteFile(stream, sourceStream(t), 0o600); err != nil {
 		t.Fatal(err)

@@ -23,10 +23,7 @@ type callerResult struct {
 // TestRandomFaults combines random network faults with changes of the leader. Afterwards, it
 // compares the result of each caller with the log.
 func TestRandomFaults(t *testing.T) {
-	seeds := uint64(60)
-	if testing.Short() {
-		seeds = 10
-	}
+	const seeds = uint64(60)
 	kinds := map[string]int{}
 	for seed := range seeds {
 		testenv.InVirtualTime(t, func(t *testing.T) {

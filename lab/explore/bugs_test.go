@@ -1,3 +1,5 @@
+//go:build long
+
 package explore
 
 import (
@@ -25,7 +27,6 @@ const (
 	noHolder    = "Nobody holds the reservation"
 	attemptSeen = "although its outcome is open"
 	twoKeys     = "The provider charges two keys for one order."
-	paidTwice   = "The provider is asked to charge an order that is paid, or may still be."
 	overlap     = "Two keys for one order run at the same time."
 )
 
@@ -161,7 +162,7 @@ func TestSearchFindsBugs(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			search := "^TestSearch$/^" + strings.ReplaceAll(b.scenario, " ", "_") + "$"
-			cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", b.plant(t), "-run", search, ".")
+			cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-tags=exhaustive", "-count=1", "-overlay", b.plant(t), "-run", search, ".")
 			out, err := cmd.CombinedOutput()
 			if err == nil || !strings.Contains(string(out), b.broken) || !strings.Contains(string(out), "--- FAIL: TestSearch") {
 				t.Errorf("expected the search to report %q: %v\n%s", b.broken, err, out)

@@ -69,7 +69,7 @@
 // ONCED_EXPLORE_FAULTS sets another limit, which is at most 4 with a gap. Each additional fault makes
 // the search take about three times as long. A nightly run searches for about 10 minutes:
 //
-//	ONCED_EXPLORE_FAULTS=6 go test -run 'TestSearch$' -timeout 1h -v ./lab/explore
+//	ONCED_EXPLORE_FAULTS=6 go test -tags exhaustive -run 'TestSearch$' -timeout 1h -v ./lab/explore
 //
 // TestSearchFindsBugs proves that the search can fail: it plants bugs in the production code and
 // expects a violation for each.

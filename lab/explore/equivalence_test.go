@@ -8,20 +8,23 @@ import (
 // TestEqualStatesHaveEqualFutures verifies that the search may treat two states as the same if
 // their hashes are equal: the same states follow from both. It fails after a change of fsm.Row if
 // the methods encodeRow do not make the new field independent of the absolute time.
-func TestEqualStatesHaveEqualFutures(t *testing.T) {
+func TestEqualStatesHaveEqualFutures(t *testing.T) { checkEqualStates(t, 1) }
+
+// checkEqualStates checks the states that histories with up to this number of faults reach.
+func checkEqualStates(t *testing.T, total uint8) {
 	for _, rules := range scenarios {
-		rules.Faults = Faults{Total: 2, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
-		if testing.Short() || rules.Gap != "" {
+		rules.Faults = Faults{Total: total, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+		if rules.Gap != "" {
 			rules.Faults.Total = 1
 		}
 		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newGateways(rules)) })
 	}
 	for _, rules := range services {
-		rules.Faults = Faults{Total: max(faults(t)-1, rules.Fewer) - rules.Fewer, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+		rules.Faults = Faults{Total: max(total, rules.Fewer) - rules.Fewer, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
 		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newServiceModel(rules)) })
 	}
 	for _, rules := range orders {
-		rules.Faults = Faults{Total: min(max(faults(t)-1, rules.Fewer)-rules.Fewer, 1), Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+		rules.Faults = Faults{Total: min(max(total, rules.Fewer)-rules.Fewer, 1), Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
 		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newOrderModel(rules)) })
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
+const paidTwice = "The provider is asked to charge an order that is paid, or may still be."
+
 // Pays is a scenario in which requests with two keys pay one order, which has a lookup (spec §3.19).
 type Pays struct {
 	Name     string

@@ -1,0 +1,18 @@
+//go:build long
+
+package gateway
+
+import (
+	"testing"
+)
+
+// TestOutageLong also measures the column without the breaker, and the rows that only document a limit.
+func TestOutageLong(t *testing.T) { testOutage(t, true) }
+
+func TestOverloadedServiceLong(t *testing.T) { testOverloadedService(t, true) }
+
+func TestBreakerLeavesAWorkingServiceAloneLong(t *testing.T) {
+	testBreakerLeavesAWorkingServiceAlone(t, true)
+}
+
+func TestOrdinaryTrafficLong(t *testing.T) { testOrdinaryTraffic(t, true) }
