@@ -1,4 +1,4 @@
-//go:build unix
+//go:build slow && unix
 
 package scripts
 
@@ -17,30 +17,11 @@ func inRepository(t *testing.T, script string) (output string, ok bool) {
 	return string(out), err == nil
 }
 
-// withChecks defines the real checks, without their need for programs and packages.
+// withChecks defines the real checks, without their need for a compiler.
 const withChecks = `root=$PWD scratch=$PWD
-	for file in tools long checks; do source scripts/lib/$file.sh; done
-	want_e2e() { :; }
+	for file in tools plan suites checks; do source scripts/lib/$file.sh; done
 	can_compile_c() { :; }
 `
-
-func TestLongFormsNeedNoList(t *testing.T) {
-	output, ok := inRepository(t, withChecks+`
-		rm scripts/*_test.go
-		mkdir -p e2e/frameworks e2e/generated new short
-		echo ONCED_LONG | tee {e2e/frameworks,e2e/generated,new}/a_test.go >new/b_test.go
-		touch short/a_test.go
-		go_test() { echo "${PWD#"$root"} $ONCED_LONG $*"; [[ $PWD != */frameworks ]]; }
-		long_test orders
-		other_long_tests`)
-	const want = ` 1 -count=1 -run ^TestOrders$ ./e2e/frameworks
-/e2e/frameworks 1 -count=1 -skip ^TestOrders$|^TestPayments$|^TestPayouts$ .
-/new 1 -count=1 -skip  .
-`
-	if ok || output != want {
-		t.Errorf("success is %t after a failed package, and the calls are:\n%swant:\n%s", ok, output, want)
-	}
-}
 
 // TestRaceOfAnyProcessFails covers gateways and commands, whose logs the tests do not search.
 func TestRaceOfAnyProcessFails(t *testing.T) {
@@ -49,7 +30,7 @@ func TestRaceOfAnyProcessFails(t *testing.T) {
 		`false`:                    false,
 		`eval "$GORACE"; echo 'DATA RACE' >"$log_path.7"`: false,
 	} {
-		output, ok := inRepository(t, withChecks+"go_test() { "+tests+"; }; check_racenodes")
+		output, ok := inRepository(t, withChecks+"run_tests() { "+tests+"; }; check_racenodes")
 		if ok != passes || strings.Contains(output, "DATA RACE") != strings.Contains(tests, "DATA RACE") {
 			t.Errorf("%s: success is %t, and the output is:\n%s", tests, ok, output)
 		}

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build slow && unix
 
 // Package scripts tests scripts/test, in a copy whose checks are replaced.
 package scripts
@@ -15,14 +15,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // checkout copies the scripts into a new directory.
 func checkout(t *testing.T) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("not in this run: starts processes")
-	}
+	testenv.Programs(t, "bash", "git")
 	dir := t.TempDir()
 	if err := os.CopyFS(filepath.Join(dir, "scripts"), os.DirFS(".")); err != nil {
 		t.Fatal(err)
@@ -77,15 +77,15 @@ func TestResults(t *testing.T) {
 // left out.
 func TestQuickChecks(t *testing.T) {
 	dir := checkout(t)
-	for demo, counts := range map[string]string{"true": "4 passed, 0 failed", "false": "3 passed, 1 failed"} {
-		checks := "setup_binary() { :; }; check_format() { :; }; check_vet() { :; }; check_short() { :; }; check_demo() { " + demo + "; }"
+	for quick, counts := range map[string]string{"true": "3 passed, 0 failed", "false": "2 passed, 1 failed"} {
+		checks := "check_format() { :; }; check_vet() { :; }; check_quick() { " + quick + "; }"
 		if err := os.WriteFile(filepath.Join(dir, "scripts/lib/checks.sh"), []byte(checks), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		out, err := exec.Command("bash", filepath.Join(dir, "scripts/test")).CombinedOutput()
 		ran, leftOut, _ := strings.Cut(string(out), "Left out:")
-		if (err == nil) != (demo == "true") || !strings.Contains(ran, counts) || strings.Count(ran, "[setup]") != 1 ||
-			!strings.Contains(leftOut, "e2e") || !strings.Contains(leftOut, "fuzz") || strings.Contains(leftOut, "demo") {
+		if (err == nil) != (quick == "true") || !strings.Contains(ran, counts) || strings.Contains(ran, "[setup]") ||
+			!strings.Contains(leftOut, "e2e") || !strings.Contains(leftOut, "fuzz") || strings.Contains(leftOut, "format") {
 			t.Errorf("want %q; the error is %v, and the output is:\n%s", counts, err, out)
 		}
 	}
@@ -99,8 +99,8 @@ func TestSchedule(t *testing.T) {
 		logged() { echo "+$1" >>log; "${@:2}"; echo "-$1" >>log; }
 		check_format() { logged untimed eval 'echo >pipe'; }
 		check_vet() { logged untimed cat pipe; }
-		check_systemd() { logged untimed ls; }
-		check_short() { logged timed ls; }
+		check_manifests() { logged untimed ls; }
+		check_quick() { logged timed ls; }
 		check_chaos() { logged timed ls; }`
 	err := errors.Join(os.WriteFile(filepath.Join(dir, "scripts/lib/checks.sh"), []byte(checks), 0o600), syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600))
 	if err != nil {
@@ -108,7 +108,7 @@ func TestSchedule(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", filepath.Join(dir, "scripts/test"), "chaos", "short", "systemd", "vet", "format")
+	cmd := exec.CommandContext(ctx, "bash", filepath.Join(dir, "scripts/test"), "chaos", "short", "manifests", "vet", "format")
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -153,5 +153,47 @@ func TestInstallOnce(t *testing.T) {
 			cat log && [[ $(<log) == 'first changed interrupted resumed ' ]]`)
 	if !ok {
 		t.Error(output)
+	}
+}
+
+// TestVerdicts runs real packages through scripts/test. An inconclusive test must block the run, and hide no failure.
+func TestVerdicts(t *testing.T) {
+	const (
+		missed       = `verdict.Inconclusive(t, "no kill has hit");`
+		inconclusive = "  vet: a.TestIt: no kill has hit\n"
+	)
+	dir := checkout(t)
+	if err := os.CopyFS(filepath.Join(dir, "verdict"), os.DirFS("../e2e/internal/verdict")); err != nil {
+		t.Fatal(err)
+	}
+	write := func(name, text string) {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("go.mod", "module sample\ngo 1.26\n")
+	for _, c := range []struct {
+		name, a, b, flags, shown string
+		code                     int
+	}{
+		{name: "pass", shown: "1 passed, 0 failed, 0 skipped\n"},
+		{name: "missed precondition", a: missed, shown: inconclusive, code: 75},
+		{name: "violation afterward", a: missed + `t.Error("charged twice")`, shown: "charged twice", code: 1},
+		{name: "violation in another package", a: missed, b: `t.Error("charged twice")`, shown: "charged twice", code: 1},
+		{name: "compiler error in another package", a: missed, b: "missing()", shown: "undefined: missing", code: 1},
+		{name: "timeout", a: missed + "select {}", flags: "-timeout=1s", shown: "test timed out", code: 1},
+	} {
+		for name, body := range map[string]string{"a": c.a, "b": c.b} {
+			write(name+"/it_test.go", `package it; import ("testing"; "sample/verdict")
+				func TestMain(m *testing.M) { verdict.Run(m, nil) }
+				func TestIt(t *testing.T) { `+body+` }`)
+		}
+		write("scripts/lib/checks.sh", "check_vet() { go_test "+c.flags+" ./a ./b; }")
+		cmd := exec.Command("bash", filepath.Join(dir, "scripts/test"), "vet")
+		out, _ := cmd.CombinedOutput()
+		if code := cmd.ProcessState.ExitCode(); code != c.code || !strings.Contains(string(out), c.shown) {
+			t.Errorf("%s: want the exit code %d and %q, got %d and:\n%s", c.name, c.code, c.shown, code, out)
+		}
 	}
 }

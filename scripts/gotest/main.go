@@ -3,9 +3,9 @@
 //
 //	go test -json ./... | go run ./scripts/gotest -dir DIR
 //
-// It appends to the files DIR/skips and DIR/times, which scripts/lib/runner.sh describes. It fails
-// if a package has no tests to run, because that happens when a test is renamed. The exit code of
-// go test reports all other failures.
+// It appends to the files DIR/skips, DIR/times, and DIR/inconclusive, which scripts/lib/runner.sh
+// describes. It fails if a package has failed, unless that is only because of inconclusive tests. It
+// also fails if a package has no tests to run, because that happens when a test is renamed.
 package main
 
 import (
@@ -26,14 +26,16 @@ import (
 
 func main() {
 	verbose := flag.Bool("v", false, "print the output of all tests as it arrives")
-	dir := flag.String("dir", "", "the `directory` that receives the skipped and the slow tests")
+	dir := flag.String("dir", "", "the `directory` that receives the skipped, slow, and inconclusive tests")
 	flag.Parse()
 	const mode = os.O_WRONLY | os.O_APPEND | os.O_CREATE
 	skips, skipsErr := os.OpenFile(filepath.Join(*dir, "skips"), mode, 0o600)
 	times, timesErr := os.OpenFile(filepath.Join(*dir, "times"), mode, 0o600)
-	err := errors.Join(skipsErr, timesErr)
+	inconclusive, inconclusiveErr := os.OpenFile(filepath.Join(*dir, "inconclusive"), mode, 0o600)
+	err := errors.Join(skipsErr, timesErr, inconclusiveErr)
 	if err == nil {
-		err = errors.Join(filter(os.Stdin, os.Stdout, skips, times, *verbose), skips.Close(), times.Close())
+		err = filter(os.Stdin, os.Stdout, skips, times, inconclusive, *verbose)
+		err = errors.Join(err, skips.Close(), times.Close(), inconclusive.Close())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -47,9 +49,9 @@ type event struct {
 	Elapsed                       float64 // seconds
 }
 
-// filter reads events from in, writes the text for the reader to out, and writes the skipped tests
-// to skips and the slow ones to times.
-func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
+// filter reads events from in, writes the text for the reader to out, and lists tests in skips, times,
+// and inconclusive.
+func filter(in io.Reader, out, skips, times, inconclusive io.Writer, verbose bool) error {
 	show := out // receives output that was held back until its test had ended
 	if verbose {
 		show = io.Discard
@@ -102,6 +104,7 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 			case e.Test == "" && e.Action == "fail":
 				printAll(show, tests) // After a panic or a timeout, some tests have not ended.
 				clear(tests)
+				problems = errors.Join(problems, recordFailure(inconclusive, e.Package, output))
 			case e.Test == "":
 				fmt.Fprintln(show, lastLine(output))
 				if strings.Contains(output, "no tests to run") {
@@ -117,6 +120,23 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 			delete(tests, e.Test)
 		}
 	}
+}
+
+// missedPrecondition matches a line of e2e/internal/verdict, which prints them only after all tests have passed.
+var missedPrecondition = regexp.MustCompile(`(?m)^INCONCLUSIVE: (.*)`)
+
+// recordFailure lists the inconclusive tests of a package that has not passed. It returns an error if there are none.
+func recordFailure(inconclusive io.Writer, pkg, output string) error {
+	lines := missedPrecondition.FindAllStringSubmatch(output, -1)
+	if len(lines) == 0 {
+		return fmt.Errorf("%s has failed", pkg)
+	}
+	for _, line := range lines {
+		if _, err := fmt.Fprintf(inconclusive, "%s.%s\n", path.Base(pkg), line[1]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // printAll prints the output of the tests, and then that of their package.

@@ -1,75 +1,107 @@
 # shellcheck shell=bash
 # Lists the checks, and selects the jobs of a run.
 
-# Each row has the name of a check, the first of --ci, --all, and --long that includes it, its kind, and the setup jobs
-# that it needs. Checks start in this order, as soon as their kind allows:
+# These directories of e2e use the harness in e2e/internal/rig.
+readonly commands='./e2e/cli ./e2e/keys ./e2e/manual'
+readonly clusters='./e2e/gateway ./e2e/cluster ./e2e/mistakes ./e2e/storage ./e2e/security ./e2e/monitoring ./e2e/redis ./e2e/transfer ./e2e/backup'
+
+# The columns are:
 #
-#   untimed  passes however slow the machine is, so two run at a time; the longest come first
-#   timed    has leases or timeouts in real time, so nothing runs beside it
-readonly check_table='format ci untimed
-staticcheck ci untimed
-bugs all untimed
+#   name
+#   set    the first of --ci, --all, and --long that includes the check
+#   kind   an untimed check passes however slow the machine is, so two run at a time; a timed check runs alone
+#   setup  the jobs of setup.sh that it needs
+#   tags   build tags; the check runs the tests in the files that have the last one
+#   ...    the directories of these tests, and flags for go test
+#
+# A check that does more than run its tests has a function in checks.sh. Checks start in this order, so the longest of the
+# untimed ones come first.
+readonly check_table="\
+format          ci   untimed
+staticcheck     ci   untimed
+exhaustive      ci   untimed -               exhaustive    ./lab/explore ./cluster ./store ./fsm ./internal/legacy
+bugs            all  untimed -               long          ./lab/explore ./lab/chaos
 vulnerabilities long untimed
-exhaustive ci untimed
-search ci untimed
-lint ci untimed npm-lint pip-lint npm pip npm-site npm-vendure
-virtual ci untimed
-vet ci untimed
-differential ci untimed
-manifests all untimed
-systemd ci untimed
-short long timed
-demo long timed binary
-unit ci timed binary
-commands ci timed binary npm pip
-e2e ci timed binary npm pip
-frameworks ci timed binary npm pip
-clients ci timed binary npm pip
-java ci timed binary
-releases ci timed binary
-surface ci timed binary npm
-services ci timed binary
-compose ci timed binary
-chaos all timed
-race all timed binary
-slow all timed binary npm pip
-versions all timed binary npm pip
-redis all timed binary npm pip
-grpc all timed binary pip
-stripe all timed binary
-console all timed binary
-packages all timed binary npm pip
-bundlers all timed binary
-conform all timed binary
-site all timed binary npm-site
-bench all timed binary npm pip
-release long timed
-install long timed
-goinstall long timed binary
-import long timed binary
-s3 long timed binary
-catchup long timed
-newest long timed binary
-orders long timed binary npm pip
-payments long timed binary npm pip
-payouts long timed binary pip
-generated long timed binary npm pip
-shops long timed binary
-checkout long timed npm pip
-guards long timed binary
-rotation long timed binary
-labels long timed binary
-resending long timed npm pip
-upgrade long timed binary npm pip
-extended long timed binary npm pip
-racenodes long timed binary npm pip
-kubernetes long timed
-fuzz long timed binary
-planted long timed
-campaign long timed'
+lint            ci   untimed npm-lint,pip-lint,npm,pip,npm-site,npm-vendure
+vet             ci   untimed
+differential    ci   untimed -               e2e           ./e2e/differential
+manifests       all  untimed -               -             ./deploy/kubetest
+setup           -    untimed npm,pip
+quick           -    timed   -               -             ./...
+demo            long timed
+unit            ci   timed
+e2e             ci   timed   binary,npm,pip  e2e           -p=2 -parallel=2 $commands $clusters ./e2e/compose ./e2e/install
+frameworks      ci   timed   binary,npm,pip  nomsgpack,e2e -parallel=3 ./e2e/frameworks ./e2e/routers
+clients         ci   timed   binary,npm,pip
+java            ci   timed   binary
+releases        ci   timed   binary          e2e           ./e2e/releases
+surface         ci   timed   binary,npm      e2e           ./e2e/surface
+compose         ci   timed   binary          e2e,slow      ./e2e/compose
+chaos           all  timed
+race            all  timed
+slow            all  timed   binary,npm,pip  e2e,slow      -p=1 ./e2e/checkout ./e2e/frameworks ./e2e/gateway ./e2e/mistakes ./e2e/packaging ./e2e/security ./e2e/transfer
+versions        all  timed   binary,npm,pip
+libraries       all  timed   binary,npm,pip  -             -race ./gateway/grpctest ./gateway/stripetest ./redisapi/clienttest
+console         all  timed   binary          -             ./console/browsertest
+site            all  timed   binary,npm-site slow          ./console/browsertest
+packages        all  timed   binary,npm,pip  e2e           ./e2e/packaging
+conform         all  timed   binary          e2e           -parallel=4 ./lab/conform
+bench           all  timed   binary,npm,pip
+release         long timed   -               e2e,slow      ./e2e/install
+install         long timed   -               e2e,long      ./e2e/install
+extended        long timed   binary,npm,pip  e2e,long      -p=1 ./gateway ./store ./e2e/backup ./e2e/cluster ./e2e/differential ./e2e/gateway ./e2e/generated ./e2e/packaging ./e2e/redis ./e2e/security ./e2e/storage ./e2e/transfer ./console/browsertest
+checkout        long timed   binary,npm,pip  e2e,long      ./e2e/checkout
+orders          long timed   binary,npm,pip  e2e,long      ./e2e/frameworks
+upgrade         long timed   binary,npm,pip  e2e,long      ./e2e/releases
+shops           long timed   binary          e2e           ./e2e/shops
+newest          long timed   binary
+racenodes       long timed   binary,npm,pip
+kubernetes      long timed   -               long          ./deploy/kubetest
+fuzz            long timed   binary
+planted         long timed
+campaign        long timed"
+
+# These older names select a part of a check. Their directories and flags replace those of its row.
+readonly part_table="\
+short     quick      ./...
+search    exhaustive ./lab/explore
+virtual   exhaustive ./cluster
+commands  e2e        -p=2 -parallel=2 $commands
+services  e2e        ./e2e/compose
+systemd   e2e        ./e2e/install
+bundlers  slow       ./e2e/packaging
+grpc      libraries  -race ./gateway/grpctest
+stripe    libraries  -race ./gateway/stripetest
+redis     libraries  -race ./redisapi/clienttest
+catchup   extended   ./e2e/cluster
+generated extended   ./e2e/generated
+goinstall extended   ./e2e/packaging
+guards    extended   ./e2e/gateway
+import    extended   ./e2e/transfer
+labels    extended   ./console/browsertest
+resending extended   ./e2e/redis
+rotation  extended   ./e2e/security
+s3        extended   ./e2e/backup
+payments  orders     -run=^TestPayments$ ./e2e/frameworks
+payouts   orders     -run=^TestPayouts$ ./e2e/frameworks"
 
 # These checks run without arguments. They must need only Go, Git, and Bash, and download nothing but Go modules.
-readonly quick_checks='format vet short demo'
+readonly quick_checks='format vet quick'
+
+# row_of NAME prints the row of a check, or that of a part in the same form. It fails if the name is unknown.
+row_of() {
+	local name rest check arguments set kind setup tags
+	while read -r name rest; do
+		[[ $name != "$1" ]] || { echo "$name $rest"; return; }
+	done <<<"$check_table"
+	while read -r name check arguments; do
+		[[ $name == "$1" ]] || continue
+		read -r _ set kind setup tags _ <<<"$(row_of "$check")"
+		echo "$check $set $kind $setup $tags $arguments"
+		return
+	done <<<"$part_table"
+	return 1
+}
 
 # checks_of SETS prints the names of the checks of these sets on one line.
 checks_of() {
@@ -95,15 +127,17 @@ list_checks() {
 	done
 }
 
-# plan NAMES prints the name and the kind of each job that these checks require, with the setup jobs first.
+# plan NAMES prints the name and the kind of each job that these checks and parts require, with the setup jobs first.
 plan() {
-	local name kind needs need setup='' checks=''
-	while read -r name _ kind needs; do
+	local name check kind needs need setup='' checks=''
+	while read -r name _; do
 		[[ " $1 " == *" $name "* ]] || continue
+		read -r check _ kind needs _ <<<"$(row_of "$name")"
+		[[ $check == "$name" || " $1 " != *" $check "* ]] || continue # The whole check runs this part.
 		checks+="$name $kind"$'\n'
-		for need in $needs; do
-			[[ " $setup " == *" $need "* ]] || { setup+=" $need"; echo "$need setup"; }
+		for need in ${needs//,/ }; do
+			[[ " - $setup " == *" $need "* ]] || { setup+=" $need"; echo "$need setup"; }
 		done
-	done <<<"$check_table"
+	done <<<"$check_table"$'\n'"$part_table"
 	printf '%s' "$checks"
 }

@@ -2,9 +2,10 @@
 # Decides the result of each check from its exit code and its skips, prints the progress and the summary, and keeps the
 # timings.
 
-readonly skipped_code=77 # exit code of a job that cannot run on this machine
+readonly skipped_code=77      # exit code of a job that cannot run on this machine
+readonly inconclusive_code=75 # exit code of a run that may be repeated
 
-total=0 finished=0 passed=0 failed=0 skipped=0 failed_names='' skip_list='' timings=''
+total=0 finished=0 passed=0 failed=0 skipped=0 inconclusive=0 failed_names='' skip_list='' inconclusive_list='' timings=''
 
 # start_report COUNT starts the report for this number of checks.
 start_report() {
@@ -66,6 +67,8 @@ report_check() {
 	elif [[ ${ONCED_CI:-} == 1 ]] && ((skips > 0)); then
 		result=FAILED note='  a skip is a failure in CI'
 		read_skips "$name" >"$output"
+	elif [[ -s $ONCED_TEST_DIR/$name/inconclusive ]]; then
+		result=inconclusive
 	elif ((code == skipped_code)); then
 		result=skipped note="  $(read_skips "$name" | tail -n 1)"
 	fi
@@ -75,6 +78,10 @@ report_check() {
 	keep_timings "$name" "$result" "$3"
 	case $result in
 	ok) ((passed += 1)) ;;
+	inconclusive)
+		((inconclusive += 1))
+		inconclusive_list+=$(sed "s/^/  $name: /" "$ONCED_TEST_DIR/$name/inconclusive")$'\n'
+		;;
 	FAILED)
 		((failed += 1))
 		failed_names+=" $name"
@@ -101,17 +108,19 @@ report_slowest() {
 
 # report_left_out CI ALL LONG names the checks that a run without arguments does not include.
 report_left_out() {
-	printf '\nLeft out: the race detector, most tests with processes, and all that needs more than Go.\n'
+	printf '\nLeft out: the race detector, tests with build tags, and all that needs more than Go.\n'
 	printf '%s\n' "scripts/test --ci adds: ${1% }" "scripts/test --all also adds: ${2% }" \
 		"scripts/test --long also adds: ${3% }" | fold -s -w 100
 }
 
-# finish_report prints the summary, and fails if a check has failed.
+# finish_report prints the summary, and fails if a check has failed or is inconclusive.
 finish_report() {
 	report_slowest
 	printf '\nAll timings are in %s\n' "$timings"
 	[[ -z $skip_list ]] || printf '\nSkipped:\n%s' "$skip_list"
+	[[ -z $inconclusive_list ]] || printf '\nInconclusive, so repeat them:\n%s' "$inconclusive_list"
 	printf '\n%d checks in %dm%02ds%s\n' "$total" $((SECONDS / 60)) $((SECONDS % 60)) "${failed_names:+, FAILED:$failed_names}"
-	printf '%d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
-	((failed == 0))
+	printf '%d passed, %d failed, %d skipped%s\n' "$passed" "$failed" "$skipped" "${inconclusive_list:+, $inconclusive inconclusive}"
+	((failed == 0)) || return 1
+	((inconclusive == 0)) || return $inconclusive_code
 }

@@ -2,11 +2,12 @@
 # Runs the jobs of a plan, several at a time. Each job is a process group of its own, and has a directory in
 # $ONCED_TEST_DIR with these files:
 #
-#   output   its standard output and standard error
-#   skips    a line for each skip: the skipped part or "all", a tab, and the reason
-#   summary  optional; printed below the result, whereas the output is printed only after a failure
-#   times    a line for each Go test that took a second or more: the seconds, a tab, and the test
-#   cpu      the CPU time of the job and its processes, as seconds in user mode and seconds in the kernel
+#   output        its standard output and standard error
+#   skips         a line for each skip: the skipped part or "all", a tab, and the reason
+#   inconclusive  a line for each precondition that a Go test has missed
+#   summary       optional; printed below the result, whereas the output is printed only after a failure
+#   times         a line for each Go test that took a second or more: the seconds, a tab, and the test
+#   cpu           the CPU time of the job and its processes, as seconds in user mode and seconds in the kernel
 
 names=() kinds=() pids=() starts=() # indexed by job; pids has the running jobs, and starts has all that have started
 
@@ -24,6 +25,7 @@ start_job() {
 	: >"$dir/output"
 	: >"$dir/skips"
 	: >"$dir/times"
+	: >"$dir/inconclusive"
 	set -m # Without job control, the job would share this process group and ignore SIGINT.
 	scripts/lib/job "${names[job]}" "${kinds[job]}" >"$dir/output" 2>&1 </dev/null &
 	set +m

@@ -21,18 +21,6 @@ absent() { printf '%s is missing; install the package %s' "$1" "$2"; }
 # need PROGRAM PACKAGE skips the check if the program is missing.
 need() { has "$1" || skip_check "$(absent "$@")"; }
 
-# want PROGRAM PACKAGE names the package if the program is missing. The tests that use the program skip themselves.
-want() { has "$1" || skip_part "tests with $1" "$(absent "$@")"; }
-
-want_postgres() {
-	compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || skip_part 'tests with PostgreSQL' "$(absent initdb postgresql)"
-}
-
-want_laravel() {
-	php -r 'require "Illuminate/autoload.php"; new Redis();' >/dev/null 2>&1 ||
-		skip_part 'tests with Laravel' "$(absent 'Laravel or phpredis' 'php-laravel-framework, with php-cli and php-redis')"
-}
-
 need_docker() { docker info >/dev/null 2>&1 || skip_check 'no Docker engine is running'; }
 
 # need_docker_network also skips the check if the addresses of containers cannot be reached from here.
@@ -88,31 +76,33 @@ wait_parts() {
 }
 
 # go_test ARGUMENT... runs go test. It leaves out go vet, which would analyze all dependencies again for each set of
-# flags; the checks run go vet themselves.
+# flags; the checks run go vet themselves. Inconclusive tests are recorded, and are no failure here.
 go_test() {
-	local verbose=false
-	[[ " $* " != *' -v '* ]] || verbose=true
-	go test -json -vet=off "$@" | CGO_ENABLED=0 go run -C "$root" ./scripts/gotest -v="$verbose" -dir "$scratch"
+	local verbose=false command=(go test -json -vet=off) argument known codes
+	for argument; do
+		[[ $argument != -v ]] || verbose=true
+		if [[ $argument != -race ]]; then
+			command+=("$argument")
+		elif can_compile_c; then # A test that builds a program reuses the packages that were compiled without cgo.
+			command=(env CGO_ENABLED=1 "${command[@]}" -race -exec 'env CGO_ENABLED=0')
+		else
+			skip_part 'the race detector' 'a C compiler is missing; install the packages gcc and libc6-dev'
+		fi
+	done
+	known=$(<"$scratch/inconclusive")
+	"${command[@]}" | go run -C "$root" ./scripts/gotest -v="$verbose" -dir "$scratch"
+	codes=${PIPESTATUS[*]}
+	[[ $codes == '0 0' ]] || [[ $codes == '1 0' && $(<"$scratch/inconclusive") != "$known" ]]
 }
 
 can_compile_c() { $(go env CC) -E - <<<'#include <stdlib.h>' >/dev/null 2>&1; }
 
-# compile [-race] PACKAGE... compiles the packages with their tests, so that the compiler does not run beside those tests.
+# compile [-race] ARGUMENT... compiles the packages with their tests, so that the compiler does not run beside those tests.
 compile() {
 	if [[ $1 != -race ]]; then
 		go list -export -test -deps "$@" >/dev/null
 	elif can_compile_c; then
 		CGO_ENABLED=1 go list -export -test -deps "$@" >/dev/null
-	fi
-}
-
-# go_test_race ARGUMENT... runs go test with the race detector if the machine can compile C.
-go_test_race() {
-	if ! can_compile_c; then
-		skip_part 'the race detector' 'a C compiler is missing; install the packages gcc and libc6-dev'
-		go_test "$@"
-	else # A test that builds a program reuses the packages that were compiled without cgo.
-		CGO_ENABLED=1 go_test -race -exec 'env CGO_ENABLED=0' "$@"
 	fi
 }
 
