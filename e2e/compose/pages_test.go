@@ -1,3 +1,5 @@
+//go:build e2e
+
 package compose
 
 import (
@@ -40,11 +42,6 @@ func TestReadme(t *testing.T) {
 }
 
 func TestQuickStartWithoutDocker(t *testing.T) { testQuickStart(t, withoutDocker) }
-
-func TestQuickStartWithCompose(t *testing.T) {
-	needEngine(t)
-	testQuickStart(t, withCompose)
-}
 
 func testQuickStart(t *testing.T, path string) {
 	testenv.Programs(t, "curl", "haproxy")

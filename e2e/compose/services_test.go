@@ -1,3 +1,5 @@
+//go:build e2e
+
 package compose
 
 import (
@@ -85,6 +87,7 @@ func verifyPublishedPorts(t *testing.T) {
 
 // TestDefaults verifies what users get who set no variable, and what scripts/compose-up gets.
 func TestDefaults(t *testing.T) {
+	testenv.Processes(t)
 	for _, env := range []map[string]string{nil, {"ONCED_BUILD": "prebuilt"}} {
 		file, err := readCompose(repository, func(name string) string { return env[name] })
 		must(t, err)
@@ -106,6 +109,7 @@ func TestDefaults(t *testing.T) {
 
 // TestGracePeriod verifies that a node has time to finish its slowest request before it is killed.
 func TestGracePeriod(t *testing.T) {
+	testenv.Processes(t)
 	const shutdownDelay, handOver = 8 * time.Second, 10 * time.Second
 	file, err := readCompose(repository, func(string) string { return "" })
 	must(t, err)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Package differential verifies that this code and a release apply random logs in the same way.
 //
 // The test compiles its own files in the release's source, so they can use only what that release exports. Both programs
@@ -29,18 +31,17 @@ const (
 	releaseField = 23 // the highest field number of its command.Command
 
 	fewLogs        = 8
-	manyLogs       = 400 // with ONCED_LONG=1
+	manyLogs       = 400
 	commandsPerLog = 2500
 )
 
 var kinds = new(command.Command).ProtoReflect().Descriptor().Oneofs().ByName("kind")
 
-func TestDifferential(t *testing.T) {
+func TestDifferential(t *testing.T) { compareLogs(t, fewLogs) }
+
+// compareLogs compares the transcripts of this number of logs. In the process of the release, it prints them.
+func compareLogs(t *testing.T, logs int) {
 	testenv.Processes(t)
-	logs := fewLogs
-	if os.Getenv("ONCED_LONG") != "" {
-		logs = manyLogs
-	}
 	debug.SetGCPercent(400)
 	seen, empty := map[string]int{}, t.TempDir()
 	must(t, openStore(t, nil, empty).Close())
@@ -81,10 +82,10 @@ func startRelease(t *testing.T) *bufio.Scanner {
 	dir := filepath.Join(testenv.Source(t, release), "e2e", "differential")
 	must(t, os.CopyFS(dir, os.DirFS(".")))
 	// With -trimpath, Go would compile all dependencies again.
-	build := exec.Command("go", "test", "-c", "-vet=off", "-o", "release.test")
+	build := exec.Command("go", "test", "-c", "-tags=e2e,long", "-vet=off", "-o", "release.test")
 	build.Dir, build.Stderr = dir, os.Stderr
 	must(t, build.Run())
-	run := exec.CommandContext(t.Context(), filepath.Join(dir, "release.test"))
+	run := exec.CommandContext(t.Context(), filepath.Join(dir, "release.test"), "-test.run=^"+t.Name()+"$")
 	run.Env, run.Stderr = append(os.Environ(), "ONCED_TRANSCRIPT=1", "TMPDIR="+dir), os.Stderr
 	out, err := run.StdoutPipe()
 	must(t, err)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && linux
 
 package frameworks
 
@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // clients are the clients of one commit, or those of the working tree.
@@ -53,6 +55,7 @@ const goService = "e2e/frameworks/services/go"
 // require skips the test if the repository does not have the commit.
 func (c *clients) require(t *testing.T) {
 	t.Helper()
+	testenv.Programs(t, "git")
 	if err := run(root, "git", "cat-file", "-e", c.commit+"^{commit}"); err != nil {
 		t.Skipf("needs a Git clone that contains commit %s; run git fetch --unshallow", c.commit)
 	}

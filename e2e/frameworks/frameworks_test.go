@@ -1,12 +1,8 @@
-//go:build linux
+//go:build e2e && linux
 
 package frameworks
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -42,26 +38,6 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestNodeVersions runs the scenarios with each program in ONCED_NODE_VERSIONS, a list like PATH.
-func TestNodeVersions(t *testing.T) {
-	programs := filepath.SplitList(os.Getenv("ONCED_NODE_VERSIONS"))
-	if len(programs) == 0 {
-		t.Skip("ONCED_NODE_VERSIONS does not name the oldest and the newest Node.js (conda-forge package nodejs)")
-	}
-	for _, program := range programs {
-		out, err := exec.Command(program, "--print", "process.versions.node.split('.')[0]").Output()
-		must(t, err)
-		major, err := strconv.Atoi(strings.TrimSpace(string(out)))
-		must(t, err)
-		for _, f := range frameworks {
-			if f.runtime == "node" && major >= f.minNode {
-				f.program = program
-				t.Run(f.name+"-node"+strconv.Itoa(major), f.runScenarios)
-			}
-		}
-	}
-}
-
 // runScenarios starts the framework's service, and runs the scenarios against it.
 func (f framework) runScenarios(t *testing.T) {
 	f.require(t)
@@ -76,6 +52,7 @@ func (f framework) runScenarios(t *testing.T) {
 // require skips the test if the framework is not installed.
 func (f framework) require(t *testing.T) {
 	t.Helper()
+	testenv.Processes(t)
 	switch f.runtime {
 	case "node":
 		testenv.NodeModules(t, "express")

@@ -1,10 +1,9 @@
-//go:build linux
+//go:build e2e && linux
 
 package frameworks
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/e2e/internal/verdict"
 	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -28,18 +28,16 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
-		return
-	}
 	var err error
 	if scratch, err = os.MkdirTemp("", "onced-frameworks-"); err != nil {
 		panic(err)
 	}
-	defer os.RemoveAll(scratch)
-	m.Run()
-	if single != nil {
-		single.Kill()
-	}
+	verdict.Run(m, func() {
+		if single != nil {
+			single.Kill()
+		}
+		os.RemoveAll(scratch)
+	})
 }
 
 // binary returns the path of the onced command.

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && linux
 
 package frameworks
 
@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -21,13 +20,9 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// TestOrders sends each order three times, in random order, while the leader is killed and the service is deployed
-// again. Every order must be charged once, and no outcome may be unknown. With ONCED_LONG=1, there are 3,000 orders.
-func TestOrders(t *testing.T) {
-	rounds, orders := 1, 150 // in each round
-	if os.Getenv("ONCED_LONG") != "" {
-		rounds, orders = 6, 500
-	}
+// testOrders sends each order three times, in random order, while the leader is killed and the service is deployed
+// again. Every order must be charged once, and no outcome may be unknown. orders is the number in each round.
+func testOrders(t *testing.T, rounds, orders int) {
 	cluster, err := startCluster(t.TempDir(), 3)
 	if cluster != nil {
 		defer cluster.Kill()

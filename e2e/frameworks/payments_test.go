@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package frameworks
 
@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"sync"
@@ -20,7 +19,6 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/seeds"
-	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -32,9 +30,6 @@ const (
 // TestPayments pays each order from three tabs through different payers, while processes are killed and backups are restored.
 // Each order must be charged once, without an operator. The seed decides the cards, the payers, and the victims.
 func TestPayments(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "scripts/test payments runs it")
-	}
 	for seed := range seeds.All(t, 1) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newSale(t, uint64(seed))

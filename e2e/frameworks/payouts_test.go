@@ -1,9 +1,8 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package frameworks
 
 import (
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,9 +19,6 @@ const (
 
 // TestPayouts runs examples/spring with the jar of a release.
 func TestPayouts(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "scripts/test payouts runs it")
-	}
 	testenv.Programs(t, "javac", "mvn")
 	jar := buildPayoutJob(t)
 	t.Run("faults", func(t *testing.T) { payDuringFaults(newPayday(t, jar)) })

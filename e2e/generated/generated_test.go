@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package generated
 
@@ -33,9 +33,6 @@ var clients = []struct {
 }
 
 func TestClients(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "the check generated sets ONCED_LONG=1")
-	}
 	testenv.Programs(t, "javac", "mvn")
 	t.Setenv("JAVA_TOOL_OPTIONS", os.Getenv("JAVA_TOOL_OPTIONS")+" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
 	t.Setenv("CGO_ENABLED", "0")

@@ -1,3 +1,5 @@
+//go:build e2e && long
+
 package install
 
 import (
@@ -12,7 +14,7 @@ import (
 // The cluster is upgraded from release 1.1.0 to 1.2.0, which are both built from the working tree. To start with a
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
-	requireOptIn(t)
+	requireDocker(t)
 	s := newSite(t)
 	s.payWithImage(s.installClients())
 	m := s.boot("single")

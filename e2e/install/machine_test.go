@@ -1,15 +1,13 @@
+//go:build e2e && long
+
 package install
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 )
-
-// uniqueName returns a name for a Docker object that no other run of the tests uses.
-func uniqueName(name string) string { return fmt.Sprintf("onced-install-%d-%s", os.Getpid(), name) }
 
 // site is a private network for Debian machines, which have the files of two releases in /dist.
 type site struct {

@@ -1,3 +1,5 @@
+//go:build e2e && long
+
 package install
 
 import (
@@ -10,7 +12,7 @@ import (
 // TestProduction follows docs/production.md as an operator with SSH and sudo, and runs its procedures under load.
 // Both versions of the package are built from the working tree.
 func TestProduction(t *testing.T) {
-	requireOptIn(t)
+	requireDocker(t)
 	p := newProduction(t)
 	p.setUpNodes()
 	p.checkSteps(12, "three healthy nodes")

@@ -1,10 +1,12 @@
+//go:build e2e && slow
+
 package install
 
 import "testing"
 
 // TestRelease builds a prerelease twice, and reads its files with tools that did not write them.
 func TestRelease(t *testing.T) {
-	requireOptIn(t)
+	requireDocker(t)
 	const version = "1.2.3-rc.1"
 	repository := commitCopy(t)
 	dist := buildRelease(t, repository, version)

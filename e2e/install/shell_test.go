@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Package install tests the files of a release in the way that users install them. The checks systemd, release, and
 // install of scripts/test run these tests.
 package install
@@ -12,15 +14,19 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 const arch = runtime.GOARCH
 
-// requireOptIn skips the test unless it was requested and a Docker engine is running.
-func requireOptIn(t *testing.T) {
-	if os.Getenv("ONCED_INSTALL_TEST") == "" || testing.Short() {
-		t.Skip("not in this run: scripts/test release install runs this test")
-	}
+// uniqueName returns a name for a Docker object that no other run of the tests uses.
+func uniqueName(name string) string { return fmt.Sprintf("onced-install-%d-%s", os.Getpid(), name) }
+
+// requireDocker skips the test unless a Docker engine is running.
+func requireDocker(t *testing.T) {
+	t.Helper()
+	testenv.Processes(t)
 	if err := exec.Command("docker", "info").Run(); err != nil {
 		t.Skipf("needs a Docker engine: docker info: %v", err)
 	}

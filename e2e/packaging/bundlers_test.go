@@ -1,3 +1,5 @@
+//go:build e2e && slow
+
 package packaging
 
 import (
@@ -15,9 +17,6 @@ import (
 
 // TestBundlers installs the package in testdata/shop, builds that shop with each tool, and pays orders there.
 func TestBundlers(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		t.Skip("not in this run: it installs Next.js; set ONCED_LONG=1")
-	}
 	begin(t)
 	require(t, "npm", "npm", "--version")
 	s := newProject(t).with("NEXT_TELEMETRY_DISABLED=1", "NO_COLOR=1", "npm_config_audit=false", "npm_config_update_notifier=false", "npm_config_ignore_scripts=true")

@@ -1,8 +1,9 @@
+//go:build e2e
+
 package packaging
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,16 +32,6 @@ func gitProject(t *testing.T) (s shell, setup string) {
 	return s, documentedForClone(t, "Go from a clone", "file:///path/to/onced") + "\n"
 }
 
-func TestBuildFromClone(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		t.Skip("not in this run: it compiles onced again; set ONCED_LONG=1")
-	}
-	begin(t)
-	s := newProject(t).with("GOFLAGS=-buildvcs=auto") // Go's default, which a developer may have changed
-	s.run(t, `git clone "$1" .`, repository(t))
-	wantVersion(t, s.run(t, documented(t, "Build from a clone")))
-}
-
 func TestGoGetFromGit(t *testing.T) {
 	begin(t)
 	s, setup := gitProject(t)
@@ -61,15 +52,6 @@ func TestGoGetFromGit(t *testing.T) {
 	server := s.moveToServer(t, "go.mod", "go.sum", "main.go", "vendor")
 	server.with("GOPROXY=off", "GOMODCACHE="+t.TempDir()).run(t, "go build -o shop .")
 	server.chargeTwice(t, binary(t), "./shop")
-}
-
-func TestGoInstallFromGit(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		t.Skip("not in this run: it compiles all dependencies again; set ONCED_LONG=1")
-	}
-	begin(t)
-	s, setup := gitProject(t)
-	installCommand(t, s, setup)
 }
 
 // TestGoFromProxy installs the client and the command from the zip file that Go makes of the repository.

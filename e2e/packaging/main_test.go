@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Package packaging installs the clients and the command in the ways that docs/install.md describes, and uses them.
 //
 // The tests install from a temporary Git repository that contains the working tree, and from packages that are built
@@ -41,13 +43,10 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// begin skips the test with -short, and otherwise runs it in parallel.
+// begin skips the test without Git, and otherwise runs it in parallel.
 func begin(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("not in this run: -short is set")
-	}
-	require(t, "git", "git", "--version")
+	testenv.Programs(t, "git")
 	t.Parallel()
 }
 
@@ -141,7 +140,6 @@ var repository = shared(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// The test copies the files itself, so that go test notices a change and does not reuse a result.
 	for name := range strings.SplitSeq(strings.TrimSuffix(names, "\x00"), "\x00") {
 		if err := copyFile(filepath.Join(dir, name), filepath.Join(root, name)); err != nil {
 			return "", err

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package packaging
 
 import (
@@ -10,10 +12,13 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestManifestsAgree checks that an installation from Git gets the same package as one from clients/node.
 func TestManifestsAgree(t *testing.T) {
+	testenv.Processes(t)
 	var got, want map[string]any
 	must(t, json.Unmarshal([]byte(strings.ReplaceAll(read(t, root, "package.json"), "clients/node/", "")), &got))
 	must(t, json.Unmarshal([]byte(read(t, root, "clients/node/package.json")), &want))

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package releases
 
@@ -16,7 +16,6 @@ import (
 // TestErasedResponses verifies that the gateway and the clients of each release refuse a retry whose response was erased,
 // even those that predate erasure. The cluster runs the current code.
 func TestErasedResponses(t *testing.T) {
-	requireLong(t)
 	testenv.NodeModules(t, "express")
 	testenv.Python(t, "fastapi")
 	for _, r := range released {

@@ -1,10 +1,9 @@
-//go:build linux
+//go:build e2e && linux
 
 package releases
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -24,9 +23,6 @@ const timeout = 60 * time.Second
 var scratch string
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
-		return
-	}
 	var err error
 	if scratch, err = os.MkdirTemp("", "onced-releases-"); err != nil {
 		panic(err)
@@ -86,14 +82,6 @@ func freeAddr(t *testing.T) string {
 	addr, err := nodes.FreeAddr()
 	must(t, err)
 	return addr
-}
-
-// requireLong skips a test unless ONCED_LONG is set.
-func requireLong(t *testing.T) {
-	t.Helper()
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "the check upgrade sets ONCED_LONG=1")
-	}
 }
 
 // spawn starts a process that ends with the test.

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && linux
 
 package releases
 
@@ -15,10 +15,12 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestRecordings opens every recorded site with the current programs, and compares it with what its release reported.
 func TestRecordings(t *testing.T) {
+	testenv.Processes(t)
 	for _, r := range released {
 		t.Run(string(r), func(t *testing.T) {
 			t.Parallel()

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package releases
 
@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 const oddRequests = 5000
@@ -18,7 +20,7 @@ const oddRequests = 5000
 // TestRandomRetries sends odd requests through the gateways and the middleware of each release, and repeats them through
 // the current ones. Both use the same current node. Whatever a release has run, the current programs must replay.
 func TestRandomRetries(t *testing.T) {
-	requireLong(t)
+	testenv.Processes(t)
 	for _, r := range released {
 		t.Run(string(r), func(t *testing.T) {
 			rec := &recorder{site: newSite(t, current(t), t.TempDir(), nil), release: released[len(released)-1]}

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && linux
 
 package releases
 
@@ -25,6 +25,7 @@ var toRecord = flag.String("record", "", "the commit of the release that TestRec
 
 // TestRecord runs a release, and saves its data and what it said about that data in testdata.
 func TestRecord(t *testing.T) {
+	testenv.Processes(t)
 	if *toRecord == "" {
 		testenv.NotInThisRun(t, "only -record COMMIT writes a recording")
 	}

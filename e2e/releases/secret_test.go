@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package releases
 
@@ -10,13 +10,14 @@ import (
 
 	"github.com/onced/onced/internal/textfile/saved"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestSecretFromWindows upgrades a cluster whose secret's file has a byte order mark, one node at a time, and then corrects
 // the file in the same way, and imports a key. Commit fafb2f4 took the mark for a part of the secret. The secret determines
 // the tenants, so a mistake would charge again.
 func TestSecretFromWindows(t *testing.T) {
-	requireLong(t)
+	testenv.Processes(t)
 	for _, r := range released[1:] { // The first release needs a migration.
 		t.Run(string(r), func(t *testing.T) { upgradeSecret(t, r.build(t, r.source(t)).onced) })
 	}

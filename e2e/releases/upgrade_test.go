@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package releases
 
@@ -38,7 +38,6 @@ const (
 // For releases since 1.0.0, no request may fail even once, and the load also has orders with pays and unfinished named operations.
 // New gateways and clients then join the old ones, so that the duplicates of an order reach both.
 func TestRollingUpgrade(t *testing.T) {
-	requireLong(t)
 	testenv.NodeModules(t, "express")
 	testenv.Python(t, "fastapi")
 	for _, r := range released[1:] { // The first release needs a migration.
