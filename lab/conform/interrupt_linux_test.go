@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -15,7 +17,7 @@ import (
 
 // TestInterrupt verifies that Ctrl-C leaves no files and no processes, even if a driver has a child.
 func TestInterrupt(t *testing.T) {
-	long(t, "sh")
+	begin(t, "sh")
 	dir, temp := t.TempDir(), t.TempDir()
 	program, started := filepath.Join(dir, "conform"), filepath.Join(dir, "started")
 	must(t, exec.Command("go", "build", "-o", program, ".").Run())
