@@ -3,10 +3,7 @@
 package frameworks
 
 import (
-	"strings"
 	"testing"
-
-	"github.com/onced/onced/lab/testenv"
 )
 
 // framework says how to start the service of a framework.
@@ -46,17 +43,5 @@ func (f framework) runScenarios(t *testing.T) {
 	shared := f.start(t, p, options{})
 	for _, s := range scenarios() {
 		t.Run(s.name, func(t *testing.T) { s.run(newOrder(t, shared)) })
-	}
-}
-
-// require skips the test if the framework is not installed.
-func (f framework) require(t *testing.T) {
-	t.Helper()
-	testenv.Processes(t)
-	switch f.runtime {
-	case "node":
-		testenv.NodeModules(t, "express")
-	case "python3":
-		testenv.Python(t, strings.TrimSuffix(f.name, "-ninja")) // Ninja cannot be imported without settings.
 	}
 }

@@ -74,7 +74,7 @@ func buildJava(library string) func(*testing.T, string) []string {
 }
 
 func buildPython(t *testing.T, dir string) []string {
-	testenv.Python(t, "pydantic", "urllib3", "dateutil")
+	testenv.Python(t, "pydantic", "urllib3", "dateutil", "typing_extensions")
 	t.Setenv("PYTHONPATH", dir+"/client")
 	run(t, dir, "python3", "-m", "compileall", "-q", "client/openapi_client")
 	return []string{"python3", "calls.py"}

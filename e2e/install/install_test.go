@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestInstall runs the commands of docs/install.md that use the files of a release, and takes a cluster from its
@@ -15,6 +17,8 @@ import (
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
 	requireDocker(t)
+	testenv.Programs(t, "npm")
+	requireModule(t, "ensurepip", "python3-venv")
 	s := newSite(t)
 	s.payWithImage(s.installClients())
 	m := s.boot("single")

@@ -2,11 +2,17 @@
 
 package install
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/onced/onced/lab/testenv"
+)
 
 // TestRelease builds a prerelease twice, and reads its files with tools that did not write them.
 func TestRelease(t *testing.T) {
 	requireDocker(t)
+	testenv.Programs(t, "javac", "jq", "mvn", "rpm", "skopeo", "systemd-analyze")
+	requireModule(t, "wheel", "python3-wheel")
 	const version = "1.2.3-rc.1"
 	repository := commitCopy(t)
 	dist := buildRelease(t, repository, version)

@@ -32,6 +32,14 @@ func requireDocker(t *testing.T) {
 	}
 }
 
+// requireModule skips the test unless Debian's own Python can import a module.
+func requireModule(t *testing.T, module, debianPackage string) {
+	t.Helper()
+	if exec.Command("/usr/bin/python3", "-c", "import "+module).Run() != nil {
+		testenv.Missing(t, "the module "+module+" for /usr/bin/python3", debianPackage)
+	}
+}
+
 // root returns the repository's root directory.
 func root(t *testing.T) string {
 	dir, err := filepath.Abs("../..")

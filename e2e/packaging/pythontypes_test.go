@@ -68,7 +68,7 @@ func (s shell) addFrameworks(t *testing.T) {
 	t.Helper()
 	const printPackages = `python3 -c 'import sysconfig; print(sysconfig.get_path("purelib"))'`
 	outside := newProject(t)
-	if _, err := outside.try("python3 -c 'import celery, fastapi, flask, httpx2, psycopg_pool'"); err != nil {
+	if _, err := outside.try("python3 -c 'import anyio, celery, fastapi, flask, httpx2, mcp, psycopg_pool, pydantic, starlette'"); err != nil {
 		t.Skipf("the packages in e2e/packages/requirements.txt are not installed: %v", err)
 	}
 	must(t, os.WriteFile(filepath.Join(s.run(t, printPackages), "frameworks.pth"), []byte(outside.run(t, printPackages)), 0o644))

@@ -10,14 +10,12 @@ import (
 	"testing"
 
 	"github.com/onced/onced/lab/nodes"
-	"github.com/onced/onced/lab/testenv"
 )
 
 // TestErasedResponses verifies that the gateway and the clients of each release refuse a retry whose response was erased,
 // even those that predate erasure. The cluster runs the current code.
 func TestErasedResponses(t *testing.T) {
-	testenv.NodeModules(t, "express")
-	testenv.Python(t, "fastapi")
+	requireScriptServices(t)
 	for _, r := range released {
 		t.Run(string(r), func(t *testing.T) {
 			next := current(t).onced

@@ -38,8 +38,7 @@ const (
 // For releases since 1.0.0, no request may fail even once, and the load also has orders with pays and unfinished named operations.
 // New gateways and clients then join the old ones, so that the duplicates of an order reach both.
 func TestRollingUpgrade(t *testing.T) {
-	testenv.NodeModules(t, "express")
-	testenv.Python(t, "fastapi")
+	requireScriptServices(t)
 	for _, r := range released[1:] { // The first release needs a migration.
 		t.Run(string(r), func(t *testing.T) { upgrade(t, r) })
 	}
@@ -271,6 +270,13 @@ func (m *market) startService(source string, args ...string) (*nodes.Process, st
 	p := start(m.T, &nodes.Process{Args: args, Env: env})
 	awaitReady(m.T, p, addr, "/ready")
 	return p, addr
+}
+
+// requireScriptServices skips the test unless everything that the services of addScriptServices import is installed.
+func requireScriptServices(t *testing.T) {
+	t.Helper()
+	testenv.NodeModules(t, "compression", "express", "express-jwt", "http-errors", "multer", "stripe")
+	testenv.Python(t, "fastapi", "jwt", "pydantic", "python_multipart", "stripe", "uvicorn")
 }
 
 // addScriptServices starts a service for the Node.js client in source, and one for the Python client.
