@@ -8,7 +8,11 @@ package compose
 import (
 	"os/exec"
 	"testing"
+
+	"github.com/onced/onced/e2e/internal/verdict"
 )
+
+func TestMain(m *testing.M) { verdict.Run(m, nil) }
 
 // run runs a shell command in the repository's root and returns its output.
 func run(t *testing.T, command string) string {

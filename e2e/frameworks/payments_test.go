@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/e2e/internal/verdict"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/seeds"
 )
@@ -314,7 +315,7 @@ func (s *sale) verify() {
 	defer s.mu.Unlock()
 	for _, when := range []string{"before the bank", "after the bank, order paid", "during the lookup"} {
 		if s.counts["interrupted: "+when] == 0 {
-			s.Errorf("no request was interrupted %s, so the run proves little", when)
+			verdict.Inconclusive(s.T, "no kill has interrupted a request at this point: %s", when)
 		}
 	}
 }

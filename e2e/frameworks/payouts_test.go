@@ -182,7 +182,7 @@ func (d *payday) wantPayer(order, key string) bool {
 	return true
 }
 
-// wantCounts checks that each event has happened often enough for the run to prove something.
+// wantCounts checks that each event has happened often enough. The test forces these events, so a missing one is a failure.
 func (d *payday) wantCounts(least map[string]int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

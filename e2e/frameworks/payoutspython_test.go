@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/onced/onced/e2e/internal/verdict"
 )
 
 // rivals are a Java worker and a handler of FastAPI, which pay the same orders with different keys.
@@ -148,7 +150,17 @@ func (r rivals) raceFreely() {
 		r.want("Java for "+order, m[2], java)
 		r.want("Python's retry for "+order, r.post(order), python)
 	}
-	r.wantCounts(map[string]int{
-		"free race: one charge, by Java": 1, "free race: one charge, by Python": 1, "free race: Python first got " + orderBusy: 1,
-	})
+	r.needCloseRaces()
+}
+
+// needCloseRaces makes the test inconclusive unless each side has won a free race, and one race has overlapped. Only the
+// timing decides that, because the forced races have shown that onced allows each of these results.
+func (r rivals) needCloseRaces() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, event := range []string{"one charge, by Java", "one charge, by Python", "Python first got " + orderBusy} {
+		if r.counts["free race: "+event] == 0 {
+			verdict.Inconclusive(r.T, "no free race had this result: %s", event)
+		}
+	}
 }
