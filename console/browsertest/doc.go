@@ -15,9 +15,10 @@
 // that does not exist. Set these variables to control the tests:
 //
 //	ONCED_BINARY       the onced command; by default, the tests build it
-//	ONCED_LONG         if set, TestFindOrder has a million keys instead of 3,000, and TestGroups has 10,000
 //	ONCED_SCREENSHOTS  a directory for screenshots; by default, the tests save none
 //	ONCED_SITE         a directory from scripts/site --base /manual/; TestSite reads the manual there
+//
+// The build tag slow adds TestSite. The tag long adds the tests with up to a million keys.
 //
 // It is a separate module, so that onced does not depend on chromedp.
 package browsertest

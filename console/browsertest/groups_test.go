@@ -2,7 +2,6 @@ package browsertest
 
 import (
 	"fmt"
-	"os"
 	"sync"
 	"testing"
 
@@ -10,7 +9,10 @@ import (
 )
 
 // TestGroups verifies that a group counts more keys than the page has loaded.
-func TestGroups(t *testing.T) {
+func TestGroups(t *testing.T) { testGroups(t, 5, "250 keys") }
+
+// testGroups lets each of 50 callers leave keys unknown. want is their total, as the page shows it.
+func testGroups(t *testing.T, perCaller int, want string) {
 	c, b := startCluster(t), startBrowser(t)
 	leaveUnknown := func(key, route, reason string) {
 		h, err := holder{c: c, id: onced.ID{Key: onced.Key(key)}}.post("reserve", object{"fingerprint": "", "route": route})
@@ -20,10 +22,6 @@ func TestGroups(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	}
-	perCaller, want := 5, "250 keys"
-	if os.Getenv("ONCED_LONG") != "" {
-		perCaller, want = 200, "10,000 keys"
 	}
 	leaveUnknown("refund", "POST /refund", "<img src=x>")
 	var callers sync.WaitGroup

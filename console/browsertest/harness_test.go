@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"net/http"
 	"os"
@@ -45,7 +44,7 @@ func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
 var chromium context.Context
 
 func buildAndRun(m *testing.M) int {
-	if flag.Parse(); testing.Short() || !slices.ContainsFunc(browsers, installed) {
+	if !slices.ContainsFunc(browsers, installed) {
 		return m.Run() // startCluster and startBrowser skip the tests.
 	}
 	dir, err := os.MkdirTemp("", "onced-browsertest-")

@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -95,13 +94,11 @@ func (c *cluster) load(n int, place func(i int) (tenant, order string)) {
 	}
 }
 
-// TestFindOrder gets from the number of an order to all of its operations in one search. With ONCED_LONG=1, the table has a
-// million other keys.
-func TestFindOrder(t *testing.T) {
-	keys := 3000
-	if os.Getenv("ONCED_LONG") != "" {
-		keys = 1_000_000
-	}
+// TestFindOrder gets from the number of an order to all of its operations in one search.
+func TestFindOrder(t *testing.T) { testFindOrder(t, 3000) }
+
+// testFindOrder searches a table that has this number of other keys.
+func testFindOrder(t *testing.T, keys int) {
 	c, b := startCluster(t), startBrowser(t)
 	start := time.Now()
 	c.load(keys, func(i int) (string, string) { return fmt.Sprintf("customer-%d", i/10), fmt.Sprintf("A-%d", 10420+i) })

@@ -1,3 +1,5 @@
+//go:build slow
+
 package browsertest
 
 import (
@@ -18,9 +20,10 @@ import (
 
 // TestSite reads the manual on the site that scripts/site has built.
 func TestSite(t *testing.T) {
+	testenv.Processes(t)
 	dir := os.Getenv("ONCED_SITE")
 	if dir == "" {
-		testenv.NotInThisRun(t, "the check site builds the site")
+		testenv.NotInThisRun(t, "the check site builds the site, and sets ONCED_SITE")
 	}
 	files := http.StripPrefix("/manual", http.FileServer(http.Dir(dir)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
