@@ -22,6 +22,7 @@ import (
 )
 
 const (
+	guide      = "../../docs/kubernetes.md"
 	repository = "localhost/onced-test"
 	patience   = 5 * time.Minute // for a command, a condition, or the retries of a charge
 )

@@ -4,9 +4,9 @@
 // The tests in manifests_test.go only read the manifests. They decode each one strictly into the API types of Kubernetes
 // and the Prometheus Operator, and verify that names, selectors, and ports match.
 //
-// TestGuide runs the commands of the guide on a disposable cluster with three schedulable machines and a default storage
-// class. It stops one machine, and deletes its Node object, so create a new cluster after a failure.
-// Two variables, both absolute paths, describe the cluster:
+// TestGuide has the build tag long. It runs the commands of the guide on a disposable cluster with three schedulable machines
+// and a default storage class. It stops one machine, and deletes its Node object, so create a new cluster after a
+// failure. Two variables, both absolute paths, describe the cluster:
 //
 //   - ONCED_KUBECONFIG is its kubeconfig. The test uses no other, and it refuses a cluster that already has one of the
 //     guide's namespaces.

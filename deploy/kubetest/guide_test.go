@@ -1,3 +1,5 @@
+//go:build long
+
 package kubetest
 
 import (
@@ -11,10 +13,11 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
-	guide     = "../../docs/kubernetes.md"
 	release   = "8378099" // 1.2.0
 	settings  = "nodes/onced.yaml"
 	clusterID = `cluster ([0-9a-f]{32})`
@@ -25,6 +28,7 @@ const (
 
 // TestGuide follows docs/kubernetes.md from the installation of an earlier release to a restore.
 func TestGuide(t *testing.T) {
+	testenv.Processes(t)
 	if os.Getenv("ONCED_KUBECONFIG") == "" {
 		t.Skip("not in this run: scripts/test kubernetes runs this test on the cluster of ONCED_KUBECONFIG")
 	}

@@ -19,10 +19,13 @@ import (
 	security "k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
 	"sigs.k8s.io/yaml"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestEveryFileIsUsed finds manifests that the other tests would not see.
 func TestEveryFileIsUsed(t *testing.T) {
+	testenv.Processes(t)
 	files, err := filepath.Glob(manifests + "*/*.yaml")
 	must(t, err)
 	for _, file := range files {
@@ -147,6 +150,7 @@ func TestMonitoring(t *testing.T) {
 
 // TestMonitoringWithTLS verifies that the guide's server name matches the guide's certificate.
 func TestMonitoringWithTLS(t *testing.T) {
+	testenv.Processes(t)
 	text := readFile(t, guide)
 	var endpoint monitoring.Endpoint
 	decodeStrictly(t, find(t, "(?s)```yaml\n(scheme:.*?)```", text), &endpoint)

@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 const manifests = "../kubernetes/"
@@ -35,8 +37,9 @@ type objects struct {
 
 func needKubectl(t *testing.T) {
 	t.Helper()
+	testenv.Processes(t)
 	if _, err := exec.LookPath("kubectl"); err != nil {
-		t.Skip("needs kubectl (Debian package kubernetes-client)")
+		testenv.Missing(t, "kubectl", "kubernetes-client")
 	}
 }
 
