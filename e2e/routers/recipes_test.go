@@ -13,6 +13,7 @@ import (
 	"github.com/gofiber/fiber/v3/middleware/adaptor"
 
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func routerRecipe(protect middleware, router http.Handler) http.Handler {
@@ -49,6 +50,7 @@ func TestRecipeExemptsOnlyTheLogin(t *testing.T) {
 
 // TestManualHasRecipes verifies that the manual shows the code that the other tests run.
 func TestManualHasRecipes(t *testing.T) {
+	testenv.Processes(t) // Go's test cache ignores the page, because it is outside this module.
 	page, err := os.ReadFile("../../docs/recipes.md")
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,8 @@ import (
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
 	"golang.org/x/tools/go/types/typeutil"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 const module = "github.com/onced/onced"
@@ -193,6 +195,7 @@ func packageOf(t *testing.T, source, name, internal string) []*packages.Package 
 }
 
 func TestIncompatibleChangeIsNamed(t *testing.T) {
+	testenv.Processes(t)
 	load := func(source, internal, field string) []*packages.Package {
 		return packageOf(t, "var V i.T; "+source, internal, "type T struct{ "+field+" int }")
 	}
@@ -212,6 +215,7 @@ func TestIncompatibleChangeIsNamed(t *testing.T) {
 }
 
 func TestMethodCanMoveButNotVanish(t *testing.T) {
+	testenv.Processes(t)
 	old := packageOf(t, `type Node struct{ _ func() }; func (*Node) Get(int) {}`, "a", "")
 	const embedded, alias = `type keys = i.Keys; type Node struct{ *keys }`, `type Node = i.Node`
 	for _, c := range []struct{ source, internal, want string }{

@@ -64,6 +64,7 @@ func javaItems(javap string) (items []string) {
 }
 
 func TestJavaChanges(t *testing.T) {
+	testenv.Processes(t)
 	const old = `public class a.Client implements a.Closer {
   public void run(int);
 }

@@ -112,6 +112,7 @@ func TestNothingIsLost(t *testing.T) {
 }
 
 func TestRecord(t *testing.T) {
+	testenv.Processes(t)
 	if *record == "" {
 		testenv.NotInThisRun(t, "-record names no release")
 	}
@@ -133,6 +134,7 @@ func TestRecord(t *testing.T) {
 }
 
 func TestLossIsNamed(t *testing.T) {
+	testenv.Processes(t)
 	releases := readReleases(t, "testdata")
 	for part := range parts {
 		items := releases["8378099"][part]

@@ -24,6 +24,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -120,6 +121,7 @@ func start(t *testing.T, upstream string, route gateway.Route) *testGateway {
 }
 
 func startWith(t *testing.T, keeper *fsmtest.Keeper, c gateway.Config, route gateway.Route) *testGateway {
+	testenv.Processes(t)
 	t.Helper()
 	route.Match = cmp.Or(route.Match, "POST /shop.Payments/*")
 	c.Tenant, c.Routes = "header:X-Account", []gateway.Route{route}

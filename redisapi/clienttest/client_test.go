@@ -77,6 +77,7 @@ func both(t *testing.T, test func(t *testing.T, url, certificate string)) {
 }
 
 func TestGoRedis(t *testing.T) {
+	testenv.Processes(t)
 	both(t, func(t *testing.T, url, certificate string) {
 		options, err := redis.ParseURL(url + "?max_retries=-1")
 		if err != nil {

@@ -51,6 +51,7 @@ func retrying(t *testing.T, client func(url string)) {
 
 // TestTemporaryErrors verifies that clients with the settings of docs/redis.md recover from TRYAGAIN, also as the reply to AUTH.
 func TestTemporaryErrors(t *testing.T) {
+	testenv.Processes(t)
 	t.Run("go-redis", func(t *testing.T) {
 		retrying(t, func(url string) {
 			options, err := redis.ParseURL(url)
