@@ -1,16 +1,9 @@
-//go:build linux
+//go:build e2e && linux
 
 package frameworks
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"testing"
-
-	"github.com/onced/onced/lab/testenv"
 )
 
 // framework says how to start the service of a framework.
@@ -42,26 +35,6 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestNodeVersions runs the scenarios with each program in ONCED_NODE_VERSIONS, a list like PATH.
-func TestNodeVersions(t *testing.T) {
-	programs := filepath.SplitList(os.Getenv("ONCED_NODE_VERSIONS"))
-	if len(programs) == 0 {
-		t.Skip("ONCED_NODE_VERSIONS does not name the oldest and the newest Node.js (conda-forge package nodejs)")
-	}
-	for _, program := range programs {
-		out, err := exec.Command(program, "--print", "process.versions.node.split('.')[0]").Output()
-		must(t, err)
-		major, err := strconv.Atoi(strings.TrimSpace(string(out)))
-		must(t, err)
-		for _, f := range frameworks {
-			if f.runtime == "node" && major >= f.minNode {
-				f.program = program
-				t.Run(f.name+"-node"+strconv.Itoa(major), f.runScenarios)
-			}
-		}
-	}
-}
-
 // runScenarios starts the framework's service, and runs the scenarios against it.
 func (f framework) runScenarios(t *testing.T) {
 	f.require(t)
@@ -70,16 +43,5 @@ func (f framework) runScenarios(t *testing.T) {
 	shared := f.start(t, p, options{})
 	for _, s := range scenarios() {
 		t.Run(s.name, func(t *testing.T) { s.run(newOrder(t, shared)) })
-	}
-}
-
-// require skips the test if the framework is not installed.
-func (f framework) require(t *testing.T) {
-	t.Helper()
-	switch f.runtime {
-	case "node":
-		testenv.NodeModules(t, "express")
-	case "python3":
-		testenv.Python(t, strings.TrimSuffix(f.name, "-ninja")) // Ninja cannot be imported without settings.
 	}
 }

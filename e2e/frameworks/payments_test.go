@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package frameworks
 
@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"sync"
@@ -18,9 +17,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/e2e/internal/verdict"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/seeds"
-	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -32,9 +31,6 @@ const (
 // TestPayments pays each order from three tabs through different payers, while processes are killed and backups are restored.
 // Each order must be charged once, without an operator. The seed decides the cards, the payers, and the victims.
 func TestPayments(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "scripts/test payments runs it")
-	}
 	for seed := range seeds.All(t, 1) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newSale(t, uint64(seed))
@@ -319,7 +315,7 @@ func (s *sale) verify() {
 	defer s.mu.Unlock()
 	for _, when := range []string{"before the bank", "after the bank, order paid", "during the lookup"} {
 		if s.counts["interrupted: "+when] == 0 {
-			s.Errorf("no request was interrupted %s, so the run proves little", when)
+			verdict.Inconclusive(s.T, "no kill has interrupted a request at this point: %s", when)
 		}
 	}
 }

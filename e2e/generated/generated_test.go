@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && long && linux
 
 package generated
 
@@ -33,9 +33,6 @@ var clients = []struct {
 }
 
 func TestClients(t *testing.T) {
-	if os.Getenv("ONCED_LONG") == "" {
-		testenv.NotInThisRun(t, "the check generated sets ONCED_LONG=1")
-	}
 	testenv.Programs(t, "javac", "mvn")
 	t.Setenv("JAVA_TOOL_OPTIONS", os.Getenv("JAVA_TOOL_OPTIONS")+" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
 	t.Setenv("CGO_ENABLED", "0")
@@ -77,7 +74,7 @@ func buildJava(library string) func(*testing.T, string) []string {
 }
 
 func buildPython(t *testing.T, dir string) []string {
-	testenv.Python(t, "pydantic", "urllib3", "dateutil")
+	testenv.Python(t, "pydantic", "urllib3", "dateutil", "typing_extensions")
 	t.Setenv("PYTHONPATH", dir+"/client")
 	run(t, dir, "python3", "-m", "compileall", "-q", "client/openapi_client")
 	return []string{"python3", "calls.py"}

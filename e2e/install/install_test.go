@@ -1,9 +1,13 @@
+//go:build e2e && long
+
 package install
 
 import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestInstall runs the commands of docs/install.md that use the files of a release, and takes a cluster from its
@@ -12,7 +16,9 @@ import (
 // The cluster is upgraded from release 1.1.0 to 1.2.0, which are both built from the working tree. To start with a
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
-	requireOptIn(t)
+	requireDocker(t)
+	testenv.Programs(t, "npm")
+	requireModule(t, "ensurepip", "python3-venv")
 	s := newSite(t)
 	s.payWithImage(s.installClients())
 	m := s.boot("single")
