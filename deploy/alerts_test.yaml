@@ -1,5 +1,5 @@
 # Each alert has a case in which it fires and one in which it does not. Samples are one minute apart.
-# Run the cases with: go test -run TestAlertsFire ./e2e
+# Run the cases with: go test -tags e2e -run TestAlertsFire ./e2e/monitoring
 # That test removes the descriptions from the rules, so that the cases do not have to repeat them.
 rule_files: [alerts.yaml]
 tests:

@@ -163,7 +163,7 @@ func TestVerdicts(t *testing.T) {
 		inconclusive = "  vet: a.TestIt: no kill has hit\n"
 	)
 	dir := checkout(t)
-	if err := os.CopyFS(filepath.Join(dir, "verdict"), os.DirFS("../e2e/internal/verdict")); err != nil {
+	if err := os.CopyFS(filepath.Join(dir, "verdict"), os.DirFS("../internal/verdict")); err != nil {
 		t.Fatal(err)
 	}
 	write := func(name, text string) {

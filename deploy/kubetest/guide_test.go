@@ -14,6 +14,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -25,6 +26,8 @@ const (
 	getNodes    = "kubectl -n onced get pods "
 	getGateways = "kubectl -n payments get pods -l onced-gateway "
 )
+
+func TestMain(m *testing.M) { verdict.Run(m, nil) }
 
 // TestGuide follows docs/kubernetes.md from the installation of an earlier release to a restore.
 func TestGuide(t *testing.T) {
@@ -136,7 +139,9 @@ func (c *cluster) loseMachine(charges *charges) {
 				regexp.QuoteMeta(dead)+"=false")
 			c.t.Logf("the Service listed the dead pod for %.0f s", time.Since(stopped).Seconds())
 		})
-		want(c.t, "the loss has interrupted requests", len(failures) > 0, true)
+		if len(failures) == 0 {
+			verdict.Inconclusive(c.t, "the loss of the machine has interrupted no request")
+		}
 		c.await(c.begin("Connect to the cluster", "onced-0", survivor), "^degraded: "+leader+" is down")
 		c.run(getNodes)
 

@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 )
 
 func TestMain(m *testing.M) { verdict.Run(m, nil) }

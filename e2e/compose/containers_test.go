@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/testenv"
 )
 

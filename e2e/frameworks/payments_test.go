@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/seeds"
 )

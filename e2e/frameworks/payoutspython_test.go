@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 )
 
 // rivals are a Java worker and a handler of FastAPI, which pay the same orders with different keys.

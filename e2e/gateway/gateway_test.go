@@ -14,7 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
 )

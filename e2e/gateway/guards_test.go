@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"

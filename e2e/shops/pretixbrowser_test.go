@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && linux
 
 package shops
 
@@ -13,6 +13,7 @@ import (
 
 	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/chromedp"
+
 	"github.com/onced/onced/lab/testenv"
 )
 

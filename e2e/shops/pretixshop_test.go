@@ -1,4 +1,4 @@
-//go:build linux
+//go:build e2e && linux
 
 package shops
 
@@ -13,8 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/lab/nodes"
 )
 
 // pretixEvent is the path of the event that testdata/pretix/seed.py creates.

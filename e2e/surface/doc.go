@@ -22,8 +22,8 @@
 //
 // To record a release, run this command with its tag or commit, and commit the new directory:
 //
-//	ONCED_NODE_MODULES=$PWD/.packages/node/node_modules go test -C e2e/surface -run TestRecord -record v1.2.0
+//	go test -C e2e/surface -tags e2e -run TestRecord -record v1.2.0
 //
-// It needs Node.js, Python, Maven, a JDK, and the packages that scripts/test installs. Never remove a line to make
+// It needs Node.js, Python, Maven, a JDK, and the packages that scripts/test setup installs. Never remove a line to make
 // the test pass. If a release returned a wrong result, add the item to the variable corrected, with the reason.
 package surface

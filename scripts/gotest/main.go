@@ -122,7 +122,7 @@ func filter(in io.Reader, out, skips, times, inconclusive io.Writer, verbose boo
 	}
 }
 
-// missedPrecondition matches a line of e2e/internal/verdict, which prints them only after all tests have passed.
+// missedPrecondition matches a line of internal/verdict, which prints them only after all tests have passed.
 var missedPrecondition = regexp.MustCompile(`(?m)^INCONCLUSIVE: (.*)`)
 
 // recordFailure lists the inconclusive tests of a package that has not passed. It returns an error if there are none.

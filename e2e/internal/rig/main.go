@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/e2e/internal/verdict"
+	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/faults"
 	"github.com/onced/onced/lab/testenv"
 )
