@@ -1,3 +1,5 @@
+//go:build slow
+
 package client_test
 
 import (

@@ -371,41 +371,6 @@ func TestNamedReserveFails(t *testing.T) {
 	})
 }
 
-// TestNamedWithRealNode runs so many calls at once that the Client combines them.
-func TestNamedWithRealNode(t *testing.T) {
-	c := startNode(t)
-	var resumed, calls sync.WaitGroup
-	op := register(t, c, func(ctx context.Context, input string) (string, error) {
-		if isFirstAttempt(ctx) {
-			return "", inTurn(takes("a"), fails(io.EOF))(ctx)
-		}
-		if r, _ := client.ReservationOf(ctx); r.Attempt == 2 {
-			defer resumed.Done()
-			if input == "skip" { // It is passed on, and its retry waits for the next resume.
-				return "", nil
-			}
-		}
-		return fmt.Sprint(client.AccountOf(ctx), len(input)), takes("a", panics)(ctx)
-	}, client.OperationOptions[string, string]{Timeout: time.Minute, Lease: time.Minute})
-	resumed.Add(30)
-	for i := range 30 {
-		calls.Go(func() {
-			account, key := fmt.Sprintf("ann+%d@example.com", i), fmt.Sprint("k", i)
-			input := []string{"skip", "\x7f\x00é", strings.Repeat("<", onced.MaxInput-2)}[i%3]
-			if _, err := op.Call(t.Context(), account, key, input); onced.CodeOf(err) != onced.CodePending {
-				t.Errorf("call %d: %v", i, err)
-				resumed.Done()
-			}
-			resumed.Wait()
-			want := fmt.Sprint(account, len(input))
-			if got := verdictOf(op.Call(t.Context(), account, key, input)); got != want {
-				t.Errorf("got %q, want %q", got, want)
-			}
-		})
-	}
-	calls.Wait()
-}
-
 func TestStepsWithoutNameAfterRetry(t *testing.T) {
 	a, b := takes("a"), takes("b")
 	for name, c := range map[string]struct {

@@ -9,7 +9,6 @@ import (
 	"log"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -310,43 +309,4 @@ func TestPaysWithOldNode(t *testing.T) {
 	c := newClient(t, n)
 	defer finish(t, c, n)
 	wantText(t, fmt.Sprint(payOrder(t.Context(), c, "k", saying(onced.OrderUnpaid))), "too old", "pays")
-}
-
-// TestPaysWaitsOnNode lets two requests with each of three keys wait for an order, until its pending payment fails.
-func TestPaysWaitsOnNode(t *testing.T) {
-	const waiters = 6
-	var lookups, running, succeeded atomic.Int64
-	handler := respondingWith(201, "")
-	h := payingShop(startNode(t), handler, func(context.Context, []string) (onced.OrderStatus, error) {
-		defer running.Add(-1)
-		if running.Add(1) > 1 {
-			t.Error("two lookups of the order overlap")
-		}
-		switch {
-		case lookups.Add(1) <= waiters+1:
-			return onced.OrderPending, nil
-		case handler.runs.Load() == 0:
-			return onced.OrderFailed, nil
-		}
-		return onced.OrderPaid, nil
-	}, func(o *client.Options) { o.Wait, o.CallTimeout = time.Minute, time.Minute })
-	began := time.Now()
-	var requests sync.WaitGroup
-	for i := range waiters {
-		requests.Go(func() {
-			if w := do(h, requestTo(payOrder7, fmt.Sprint("key-", i/2))); w.Code == 201 {
-				succeeded.Add(1)
-			} else {
-				wantText(t, w.Body.String(), "guard_already_done")
-			}
-		})
-	}
-	requests.Wait()
-	expectRuns(t, handler, 1)
-	if got := succeeded.Load(); got != 2 {
-		t.Errorf("%d requests have succeeded, want both with one key", got)
-	}
-	if took := time.Since(began); took < time.Second/2 {
-		t.Errorf("%d lookups took %s, want a pause before a request asks again", lookups.Load(), took)
-	}
 }

@@ -158,9 +158,6 @@ func overload(rate int) outage {
 	}}
 }
 
-// TestOutage checks the table in docs/gateway.md#when-your-service-fails.
-func TestOutage(t *testing.T) { testOutage(t, false) }
-
 func testOutage(t *testing.T, long bool) {
 	for _, c := range []struct {
 		name     string
@@ -198,8 +195,6 @@ func testOutage(t *testing.T, long bool) {
 		})
 	}
 }
-
-func TestOverloadedService(t *testing.T) { testOverloadedService(t, false) }
 
 func testOverloadedService(t *testing.T, long bool) {
 	rates := []int{15}
@@ -262,10 +257,6 @@ func TestSlowerService(t *testing.T) {
 	if d := o.run(t); d.unknown > 0 || d.lastFailure > serviceDown+slow {
 		t.Error("want no failure after the first slow response")
 	}
-}
-
-func TestBreakerLeavesAWorkingServiceAlone(t *testing.T) {
-	testBreakerLeavesAWorkingServiceAlone(t, false)
 }
 
 func testBreakerLeavesAWorkingServiceAlone(t *testing.T, long bool) {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package gateway
 
 import (
@@ -362,6 +364,6 @@ func (s *simulation) fail(texts []string, message string) {
 			history.WriteString(strings.TrimPrefix(line, "time=2000-01-01T")) // when virtual time starts
 		}
 	}
-	s.t.Errorf("seed %d: %s\n\nHistory:\n%s\nTo run only this seed: ONCED_SEED=%d ONCED_SEEDS=1 go test -run '%s$' ./gateway",
+	s.t.Errorf("seed %d: %s\n\nHistory:\n%s\nTo run only this seed: ONCED_SEED=%d ONCED_SEEDS=1 go test -tags slow -run '%s$' ./gateway",
 		s.seed, message, &history, s.seed, path.Dir(s.t.Name()))
 }

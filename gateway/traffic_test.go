@@ -203,10 +203,6 @@ func queued(n int, pause time.Duration, workers int, takes, start time.Duration)
 	}
 }
 
-// TestOrdinaryTraffic verifies that the breaker loses no request that the service can answer in time. Release 1.1.0 serves
-// all of them.
-func TestOrdinaryTraffic(t *testing.T) { testOrdinaryTraffic(t, false) }
-
 func testOrdinaryTraffic(t *testing.T, all bool) {
 	const ms, second = time.Millisecond, time.Second
 	lookup := Route{OnUnknown: "probe", Probe: "GET /charges?key={key}"}

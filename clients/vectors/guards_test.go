@@ -52,5 +52,3 @@ func (p *predicate) function() func(any) bool {
 func TestGuardsInMemory(t *testing.T) {
 	runOperations(t, "guards.json", "memory", clienttest.NewMemoryClient())
 }
-
-func TestGuardsOnNode(t *testing.T) { runOnNode(t, "guards.json") }

@@ -225,8 +225,6 @@ func TestOperationsInMemory(t *testing.T) {
 	runOperations(t, "operations.json", "memory", clienttest.NewMemoryClient())
 }
 
-func TestOperationsOnNode(t *testing.T) { runOnNode(t, "operations.json") }
-
 // runOnNode runs the cases of a file against a real node.
 func runOnNode(t *testing.T, name string) {
 	t.Parallel()

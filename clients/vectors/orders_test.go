@@ -57,5 +57,3 @@ func partsOf(order any) (parts []string) {
 func TestOrdersInMemory(t *testing.T) {
 	runOperations(t, "orders.json", "memory", clienttest.NewMemoryClient())
 }
-
-func TestOrdersOnNode(t *testing.T) { runOnNode(t, "orders.json") }

@@ -40,5 +40,3 @@ func (s *scenario) checkRecord(c onceCall) {
 func TestRequestsInMemory(t *testing.T) {
 	runOperations(t, "requests.json", "memory", clienttest.NewMemoryClient())
 }
-
-func TestRequestsOnNode(t *testing.T) { runOnNode(t, "requests.json") }

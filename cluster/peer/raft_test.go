@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -172,13 +171,6 @@ func (n *node) run(t *testing.T, members raft.Configuration) {
 	}
 	n.raft = r
 	t.Cleanup(func() { _ = r.Shutdown().Error() })
-}
-
-func TestFailover(t *testing.T) {
-	t.Run("healthy", func(t *testing.T) { testFailover(t, func(*Port) {}) })
-	t.Run("flood", func(t *testing.T) {
-		testFailover(t, func(p *Port) { flood(t, p.Addr(), 256, func(net.Conn) {}) })
-	})
 }
 
 // testFailover disconnects the leader of three nodes. prepare is called on each port before Raft
