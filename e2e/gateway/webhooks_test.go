@@ -22,6 +22,7 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
+// pythonSigner is like rig.NodeSigner.
 const pythonSigner = `
 import json, sys, time
 from slack_sdk.signature import SignatureVerifier

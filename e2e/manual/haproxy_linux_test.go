@@ -13,7 +13,7 @@ import (
 )
 
 // TestHAProxyWithTLS runs deploy/haproxy.cfg on the machine 10.0.0.9, in front of the nodes and a gateway that the
-// manual sets up. The tests in e2e run the same file with nodes that have no TLS.
+// manual sets up. The tests in e2e/gateway run the same file with nodes that have no TLS.
 func TestHAProxyWithTLS(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "haproxy")

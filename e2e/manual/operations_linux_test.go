@@ -187,7 +187,7 @@ func (g *guide) restore() {
 }
 
 func (g *guide) recover() {
-	g.command("onced recover --before") // TestBadEntry in e2e runs it.
+	g.command("onced recover --before") // TestBadEntry in e2e/storage runs it.
 	g.loseDisks(1, 3)
 	g.stop(2)
 	_, created, _ := strings.Cut(g.run(2, "onced recover --data-dir", "Created", "--node-id n2", "--node-id n2 <<<"+g.clusterID), "Created")

@@ -23,7 +23,7 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// The tests in mistakes*_test.go do what operators do, and count the charges. They use only files, signals, commands, and
+// These tests do what operators do, and count the charges. They use only files, signals, commands, and
 // HTTP, so that ONCED_E2E_BINARY can show what each action costs with an earlier release. This file has the actions.
 
 // routeTime is the timeout, the lease, and the probe_after of the routes.

@@ -23,7 +23,7 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// This file has the service and the clients of the tests in mistakes*_test.go.
+// This file has the service and the clients of these tests.
 
 // payment is an operation of one account. Its key is unique among the account's payments.
 type payment struct{ account, path, key string }

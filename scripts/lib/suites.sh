@@ -49,14 +49,14 @@ run_tests() {
 	return $code
 }
 
-# run_suite FLAG... runs the tests in the row of the current check. It shows what they log after the word "counted".
+# run_suite runs the tests in the row of the current check. It shows what they log after the word "counted".
 # shellcheck disable=SC2086 # The arguments are separated by spaces.
 run_suite() {
 	local set tags arguments code
 	read -r _ set _ _ tags arguments <<<"${row:?}"
-	run_tests "$set" "$tags" $arguments "$@"
+	run_tests "$set" "$tags" $arguments
 	code=$?
-	sed -n 's/.* counted /    /p' "${scratch:?}/output" >"$scratch/summary"
+	sed -n 's/.* counted /    /p' "${scratch:?}/output" >"${scratch:?}/summary"
 	return $code
 }
 

@@ -40,6 +40,7 @@ func Reserve(t *testing.T, api, key string) (token uint64) {
 	return reserved.Token
 }
 
+// PostWithKey sends a request of the account acme to a URL of a gateway.
 func PostWithKey(t *testing.T, url, key string) (status int, body string, header http.Header) {
 	t.Helper()
 	r, err := http.NewRequest(http.MethodPost, url, strings.NewReader("{}"))

@@ -17,26 +17,6 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// WaitBackup waits until a node reports a backup that has started after the call.
-func (c *Cluster) WaitBackup(n *nodes.Node) {
-	c.T.Helper()
-	start := onced.InstantOf(time.Now())
-	Eventually(c.T, func() error {
-		s, err := n.Status(c.T.Context())
-		if at, _ := s.NewestBackup(); err == nil && at <= start {
-			return errors.New("there is no new backup")
-		}
-		return err
-	})
-}
-
-func (c *Cluster) ClusterIDOf(n *nodes.Node) string {
-	c.T.Helper()
-	s, err := n.Status(c.T.Context())
-	c.Must(err)
-	return s.ClusterID
-}
-
 // Cluster is a cluster of nodes with a client. The client repeats undecided calls on the next node.
 type Cluster struct {
 	*nodes.Cluster
@@ -102,6 +82,7 @@ func (c *Cluster) StartNodes(list ...*nodes.Node) {
 	c.Must(c.WaitReady(ctx, list...))
 }
 
+// Must ends the test if err is not nil.
 func (c *Cluster) Must(err error) {
 	c.T.Helper()
 	if err != nil {
@@ -135,12 +116,34 @@ func (c *Cluster) Client(urls []string, rounds int) *client.Client {
 // Only returns a client that sends each call once, to one node.
 func (c *Cluster) Only(n *nodes.Node) onced.Keeper { return c.Client([]string{"http://" + n.API}, 1) }
 
+// WaitBackup waits until a node reports a backup that has started after the call.
+func (c *Cluster) WaitBackup(n *nodes.Node) {
+	c.T.Helper()
+	start := onced.InstantOf(time.Now())
+	Eventually(c.T, func() error {
+		s, err := n.Status(c.T.Context())
+		if at, _ := s.NewestBackup(); err == nil && at <= start {
+			return errors.New("there is no new backup")
+		}
+		return err
+	})
+}
+
+// ClusterIDOf returns the cluster ID that a node reports.
+func (c *Cluster) ClusterIDOf(n *nodes.Node) string {
+	c.T.Helper()
+	s, err := n.Status(c.T.Context())
+	c.Must(err)
+	return s.ClusterID
+}
+
 // Eventually waits until check returns nil.
 func Eventually(t *testing.T, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
+	start := time.Now()
 	if err := nodes.Poll(ctx, check); err != nil {
-		t.Fatalf("after %s: %v", Timeout, err)
+		t.Fatalf("after %s: %v", time.Since(start).Round(time.Second), err)
 	}
 }

@@ -18,6 +18,43 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
+// The exit codes that the documentation promises.
+const (
+	ExitDone     = 0
+	ExitFailed   = 1
+	ExitRefused  = 2
+	ExitDegraded = 3
+)
+
+// Invoke runs onced and returns its output and exit code.
+func Invoke(t *testing.T, env []string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	testenv.Processes(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, Binary, args...)
+	cmd.Dir = t.TempDir()
+	cmd.Env = append(PlainEnv(), env...)
+	var out, errOut bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &errOut
+	var exit *exec.ExitError
+	if err := cmd.Run(); err != nil && !errors.As(err, &exit) {
+		t.Fatal(err)
+	}
+	return out.String(), errOut.String(), cmd.ProcessState.ExitCode()
+}
+
+// PlainEnv returns the environment without the variables that onced reads.
+func PlainEnv() []string {
+	var env []string
+	for _, entry := range os.Environ() {
+		if !strings.HasPrefix(entry, "ONCED_") {
+			env = append(env, entry)
+		}
+	}
+	return env
+}
+
 // Output is the result of a command.
 type Output struct {
 	Text string // stdout and stderr
@@ -90,6 +127,7 @@ func (c *Cluster) Await(command []string, texts ...string) (o Output) {
 	return o
 }
 
+// ContainsAll returns an error unless the text contains all parts.
 func ContainsAll(text string, parts ...string) error {
 	if i := slices.IndexFunc(parts, func(part string) bool { return !strings.Contains(text, part) }); i >= 0 {
 		return fmt.Errorf("%q is missing in:\n%s", parts[i], text)
@@ -97,6 +135,7 @@ func ContainsAll(text string, parts ...string) error {
 	return nil
 }
 
+// NodesFlag returns the flag --nodes for these nodes.
 func NodesFlag(list ...*nodes.Node) string {
 	var urls []string
 	for _, n := range list {
@@ -105,6 +144,7 @@ func NodesFlag(list ...*nodes.Node) string {
 	return "--nodes=" + strings.Join(urls, ",")
 }
 
+// WantText fails the test unless got contains want.
 func WantText(t *testing.T, got, want string) {
 	t.Helper()
 	if !strings.Contains(got, want) {
@@ -135,42 +175,6 @@ func WantFields(t *testing.T, got, text string) {
 			t.Errorf("line %q is missing in\n%s", want, got)
 		}
 	}
-}
-
-// The exit codes that the documentation promises.
-const (
-	ExitDone     = 0
-	ExitFailed   = 1
-	ExitRefused  = 2
-	ExitDegraded = 3
-)
-
-// Invoke runs onced and returns its output and exit code.
-func Invoke(t *testing.T, env []string, args ...string) (stdout, stderr string, code int) {
-	t.Helper()
-	testenv.Processes(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, Binary, args...)
-	cmd.Dir = t.TempDir()
-	cmd.Env = append(PlainEnv(), env...)
-	var out, errOut bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errOut
-	var exit *exec.ExitError
-	if err := cmd.Run(); err != nil && !errors.As(err, &exit) {
-		t.Fatal(err)
-	}
-	return out.String(), errOut.String(), cmd.ProcessState.ExitCode()
-}
-
-func PlainEnv() []string {
-	var env []string
-	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, "ONCED_") {
-			env = append(env, entry)
-		}
-	}
-	return env
 }
 
 // AwaitStatus waits until onced status exits with a code and prints a text.

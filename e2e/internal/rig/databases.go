@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
+// Psql runs an SQL command, and returns its rows.
 func Psql(url, command string) (string, error) {
 	cmd := exec.Command("psql", "-XqAtw", "-v", "ON_ERROR_STOP=1", "-c", command, url)
 	cmd.Env = append(os.Environ(), "PGCLIENTENCODING=UTF8")
@@ -23,6 +24,7 @@ func Psql(url, command string) (string, error) {
 	return string(out), nil
 }
 
+// StartRedis starts a real Redis server. It does not wait for it.
 func StartRedis(t *testing.T, host, port string, args ...string) *nodes.Process {
 	dir := t.TempDir()
 	p := &nodes.Process{Log: filepath.Join(dir, "log"), Args: append([]string{

@@ -10,6 +10,10 @@ import (
 	"testing"
 )
 
+// Root is the repository's root directory.
+const Root = "../.."
+
+// ContentOf returns the bytes of a file.
 func ContentOf(t *testing.T, path string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(path)
@@ -19,12 +23,19 @@ func ContentOf(t *testing.T, path string) []byte {
 	return content
 }
 
+// ReadFile returns the text of a file.
+func ReadFile(t *testing.T, path string) string {
+	t.Helper()
+	return string(ContentOf(t, path))
+}
+
 // Recipe returns a file of the repository.
 func Recipe(t *testing.T, path string) string {
 	t.Helper()
 	return ReadFile(t, filepath.Join(Root, path))
 }
 
+// NewSecret returns the path of a file from onced secret.
 func NewSecret(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "secret")
@@ -32,6 +43,7 @@ func NewSecret(t *testing.T) string {
 	return file
 }
 
+// Read is like ReadFile, for the cluster's test.
 func (c *Cluster) Read(path string) string {
 	c.T.Helper()
 	return ReadFile(c.T, path)
@@ -44,14 +56,7 @@ func (c *Cluster) Save(path, content string) {
 	c.Must(os.Rename(path+".new", path))
 }
 
-// Root is the repository's root directory.
-const Root = "../.."
-
-func ReadFile(t *testing.T, path string) string {
-	t.Helper()
-	return string(ContentOf(t, path))
-}
-
+// WriteFile returns the path of a new temporary file with this content.
 func WriteFile(t *testing.T, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "onced.yaml")

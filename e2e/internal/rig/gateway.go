@@ -45,6 +45,7 @@ func (c *Cluster) LaunchGatewayWith(g *nodes.Node, block nodes.Settings, urls []
 	return g
 }
 
+// GatewaySettings returns a gateway block that takes accounts from X-Account.
 func GatewaySettings(addr, upstream string, routes ...nodes.Settings) nodes.Settings {
 	return nodes.Settings{"addr": addr, "upstream": upstream, "tenant": "header:X-Account", "routes": routes}
 }
@@ -68,6 +69,7 @@ func (c *Cluster) StartGateway(upstream string, routes ...nodes.Settings) *nodes
 	return g
 }
 
+// RestartGateway starts a gateway that has ended, and waits until it is ready.
 func (c *Cluster) RestartGateway(g *nodes.Node) {
 	c.T.Helper()
 	c.Must(g.Process.Start())

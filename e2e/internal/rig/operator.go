@@ -21,6 +21,7 @@ type Operator struct {
 	Gateway string // a token that cannot settle keys
 }
 
+// NewOperator starts a node that requires tokens.
 func NewOperator(t *testing.T) *Operator {
 	t.Helper()
 	token, line := NewToken(t, "ops", tokens.RoleOperator)
@@ -36,6 +37,7 @@ func NewOperator(t *testing.T) *Operator {
 	return o
 }
 
+// Env returns the variables with which a command reaches the node.
 func (o *Operator) Env() []string {
 	return []string{"ONCED_NODES=" + o.Node.API, "ONCED_TOKEN=" + o.Token}
 }
@@ -85,6 +87,7 @@ func (o *Operator) LeaveUnknown(t *testing.T, tenant, scope, route string, keys 
 	o.Batch(t, tenant, completes)
 }
 
+// Run runs a command that must succeed, and returns its output.
 func (o *Operator) Run(t *testing.T, args ...string) string {
 	t.Helper()
 	stdout, stderr, code := Invoke(t, o.Env(), args...)

@@ -14,52 +14,13 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
-const CardNumber = "4242424242424242"
-
-// RunErase runs onced keys erase, and checks its exit code and a part of its output.
-func (o Orders) RunErase(exit int, want string, args ...string) (stdout string) {
-	o.T.Helper()
-	stdout, stderr, code := Invoke(o.T, []string{"ONCED_NODES=" + o.API}, append([]string{"keys", "erase"}, args...)...)
-	if code != exit || !strings.Contains(stdout+stderr, want) {
-		o.T.Fatalf("%q: exit code %d, want %d and %q in\n%s%s", args, code, exit, want, stdout, stderr)
-	}
-	return stdout
-}
-
-// Charge runs an operation that has the card number in every field. Without a response, its outcome is unknown.
-func (o Orders) Charge(r onced.ReserveRequest, response *onced.Response) onced.ReserveRequest {
-	o.T.Helper()
-	r.Fingerprint, r.Request = CardNumber, "POST /cards/"+CardNumber
-	reserved, err := o.Reserve(o.T.Context(), r)
-	if err == nil {
-		_, err = o.Renew(o.T.Context(), onced.RenewRequest{ID: r.ID, Token: reserved.Record.Token, Checkpoint: []byte(CardNumber)})
-	}
-	if complete := (onced.CompleteRequest{ID: r.ID, Token: reserved.Record.Token, Response: response}); err == nil {
-		if response == nil {
-			complete.Unknown, complete.Reason = true, "no response for "+CardNumber
-		}
-		_, err = o.Complete(o.T.Context(), complete)
-	}
-	if err != nil {
-		o.T.Fatal(err)
-	}
-	return r
-}
-
-// WantErased checks that a retry is a replay without content.
-func (o Orders) WantErased(r onced.ReserveRequest) {
-	o.T.Helper()
-	if got, err := o.Reserve(o.T.Context(), r); err != nil || !got.Replayed || !got.Record.Response.IsErased() {
-		o.T.Fatalf("a retry of %s gets %+v, %v", r.Key, got, err)
-	}
-}
-
 // Orders runs guarded operations and commands.
 type Orders struct {
 	Shop
 	*client.Client
 }
 
+// OrdersAt returns Orders for a node. The token may be empty.
 func OrdersAt(t *testing.T, api, token string) Orders {
 	t.Helper()
 	k, err := client.New(client.Config{Nodes: []string{api}, Token: token})
@@ -155,4 +116,45 @@ func (o Orders) Answered(r onced.ReserveRequest, status onced.OrderStatus) onced
 	}
 	r.Pays.Answer = onced.OrderAnswer{Token: asked.Question.Token, Status: status}
 	return r
+}
+
+// CardNumber is content that must not survive an erasure.
+const CardNumber = "4242424242424242"
+
+// RunErase runs onced keys erase, and checks its exit code and a part of its output.
+func (o Orders) RunErase(exit int, want string, args ...string) (stdout string) {
+	o.T.Helper()
+	stdout, stderr, code := Invoke(o.T, []string{"ONCED_NODES=" + o.API}, append([]string{"keys", "erase"}, args...)...)
+	if code != exit || !strings.Contains(stdout+stderr, want) {
+		o.T.Fatalf("%q: exit code %d, want %d and %q in\n%s%s", args, code, exit, want, stdout, stderr)
+	}
+	return stdout
+}
+
+// Charge runs an operation that has the card number in every field. Without a response, its outcome is unknown.
+func (o Orders) Charge(r onced.ReserveRequest, response *onced.Response) onced.ReserveRequest {
+	o.T.Helper()
+	r.Fingerprint, r.Request = CardNumber, "POST /cards/"+CardNumber
+	reserved, err := o.Reserve(o.T.Context(), r)
+	if err == nil {
+		_, err = o.Renew(o.T.Context(), onced.RenewRequest{ID: r.ID, Token: reserved.Record.Token, Checkpoint: []byte(CardNumber)})
+	}
+	if complete := (onced.CompleteRequest{ID: r.ID, Token: reserved.Record.Token, Response: response}); err == nil {
+		if response == nil {
+			complete.Unknown, complete.Reason = true, "no response for "+CardNumber
+		}
+		_, err = o.Complete(o.T.Context(), complete)
+	}
+	if err != nil {
+		o.T.Fatal(err)
+	}
+	return r
+}
+
+// WantErased checks that a retry is a replay without content.
+func (o Orders) WantErased(r onced.ReserveRequest) {
+	o.T.Helper()
+	if got, err := o.Reserve(o.T.Context(), r); err != nil || !got.Replayed || !got.Record.Response.IsErased() {
+		o.T.Fatalf("a retry of %s gets %+v, %v", r.Key, got, err)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 )
 
+// PanicKey is the key at which the build of MainWithFaults panics.
 const PanicKey = "planted-panic"
 
 // plantPanic returns an overlay with which the state machine panics when it writes PanicKey.

@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/lab/load"
 )
 
+// ID returns the ID of a key without a scope.
 func ID(key string) onced.ID { return onced.ID{Key: onced.Key(key)} }
 
 // Reservation returns a request for a reservation that outlives the test.

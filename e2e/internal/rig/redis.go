@@ -36,6 +36,7 @@ func DialRedis(t *testing.T, r *Process, secure *tls.Config) *RedisConn {
 	return NewRedisConn(t, conn)
 }
 
+// NewRedisConn takes over a connection until the test ends.
 func NewRedisConn(t *testing.T, conn net.Conn) *RedisConn {
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(Timeout))

@@ -37,6 +37,7 @@ func (r Reply) Code() string {
 	return p.Code
 }
 
+// GatewayClient keeps enough connections for tests under load.
 var GatewayClient = &http.Client{Timeout: Timeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 
 // Charge sends a request to a gateway once. Its path is also its key.
@@ -55,6 +56,7 @@ func Post(gateway, path, key, body string) Reply {
 	return SendToGateway(r)
 }
 
+// SendToGateway sends a request, and reads the whole response.
 func SendToGateway(r *http.Request) Reply {
 	got, err := GatewayClient.Do(r)
 	if err != nil {

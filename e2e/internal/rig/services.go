@@ -27,6 +27,7 @@ type Upstream struct {
 	Requests map[string][]http.Header
 }
 
+// NewUpstream starts an Upstream until the test ends.
 func NewUpstream(t *testing.T) *Upstream {
 	u := &Upstream{Slow: make(chan string, 10), Requests: map[string][]http.Header{}}
 	u.Server = httptest.NewServer(u)
@@ -76,8 +77,10 @@ func (u *Upstream) lookUp(w http.ResponseWriter, path, key string) {
 	io.WriteString(w, "looked up")
 }
 
+// Count returns the number of charges for a path.
 func (u *Upstream) Count(path string) int { return len(u.Of(path)) }
 
+// Of returns the headers of the charges for a path.
 func (u *Upstream) Of(path string) []http.Header {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -95,7 +98,7 @@ func CountingUpstream(t *testing.T) (url string, charges *atomic.Int64) {
 	return s.URL, charges
 }
 
-// HeldService counts its requests. It responds after release is closed.
+// HeldService counts its requests. It responds after Release is closed.
 type HeldService struct {
 	*httptest.Server
 	Hits    atomic.Int64
@@ -103,6 +106,7 @@ type HeldService struct {
 	Release chan struct{}
 }
 
+// NewHeldService starts a HeldService until the test ends.
 func NewHeldService(t *testing.T) *HeldService {
 	u := &HeldService{Arrived: make(chan struct{}, 100), Release: make(chan struct{})}
 	u.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

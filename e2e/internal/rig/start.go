@@ -84,6 +84,7 @@ func attribute(line, name string) string {
 	return ""
 }
 
+// WaitReady waits until the process at a base URL reports that it is ready.
 func WaitReady(t *testing.T, api string) {
 	t.Helper()
 	for end := time.Now().Add(Timeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {

@@ -29,6 +29,7 @@ type Grant struct {
 	Response struct{ Body string }
 }
 
+// Call sends a call of the API that must succeed.
 func (s Shop) Call(id onced.ID, verb string, body []byte) Grant {
 	s.T.Helper()
 	r, err := http.NewRequest(http.MethodPost, fmt.Sprintf("%s/v1/keys/%s/%s?scope=%s", s.API, id.Key, verb, id.Scope), strings.NewReader(string(body)))
@@ -49,17 +50,20 @@ func (s Shop) Call(id onced.ID, verb string, body []byte) Grant {
 	return g
 }
 
+// Start reserves an operation with steps.
 func (s Shop) Start(key onced.Key) Grant {
 	s.T.Helper()
 	return s.Call(onced.ID{Key: key}, "reserve", []byte(`{"fingerprint":"f","steps":true,"lease":"5m","route":"POST /checkout"}`))
 }
 
+// Step reserves a step of an operation.
 func (s Shop) Step(operation Grant, name string) Grant {
 	s.T.Helper()
 	step, _ := json.Marshal(onced.Step{Name: name, Key: operation.ID.Key, Token: operation.Token})
 	return s.Call(onced.ID{Scope: onced.StepScope, Key: onced.StepKey(operation.StepSeed, name)}, "reserve", fmt.Appendf(nil, `{"fingerprint":"","lease":"5m","step":%s}`, step))
 }
 
+// CompleteStep completes a step with the status 200.
 func (s Shop) CompleteStep(g Grant) {
 	s.T.Helper()
 	s.Call(g.ID, "complete", fmt.Appendf(nil, `{"token":%d,"response":{"status":200,"body":"null"}}`, g.Token))
@@ -87,6 +91,7 @@ func (s Shop) Fail(text string, args ...string) string {
 	return stdout
 }
 
+// StartNamed reserves a named operation.
 func (s Shop) StartNamed(key onced.Key) Grant {
 	s.T.Helper()
 	return s.Call(onced.ID{Key: key}, "reserve", fmt.Appendf(nil, `{"fingerprint":"","steps":true,"lease":"5m","timeout":"1s",`+

@@ -26,12 +26,14 @@ func (c SecuredCluster) AsRoot(args ...string) Output {
 	return Run(c.T, append(args, "--nodes", strings.Join(c.URLs(), ","), "--token", c.Root)...)
 }
 
+// Create returns a new token of the cluster.
 func (c SecuredCluster) Create(name string, flags ...string) (token string) {
 	c.T.Helper()
 	token, _, _ = strings.Cut(c.AsRoot(append([]string{"token", "create", "--name", name}, flags...)...).Want(c.T, 0, "Created").Text, "\n")
 	return token
 }
 
+// Open sends a GET request with a token.
 func (c SecuredCluster) Open(n *nodes.Node, token, path string) *http.Response {
 	c.T.Helper()
 	r, err := http.NewRequestWithContext(c.T.Context(), http.MethodGet, "http://"+n.API+path, nil)
@@ -43,6 +45,7 @@ func (c SecuredCluster) Open(n *nodes.Node, token, path string) *http.Response {
 	return response
 }
 
+// WantStatus checks the status with which a node responds to a token.
 func (c SecuredCluster) WantStatus(n *nodes.Node, token string, want int) {
 	c.T.Helper()
 	if got := c.Open(n, token, "/v1/whoami").StatusCode; got != want {

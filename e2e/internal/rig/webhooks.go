@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// NodeSigner and pythonSigner use the senders' libraries. For each line with a delivery, they print the headers that sign
+// NodeSigner uses the senders' libraries. For each line with a delivery, it prints the headers that sign
 // it with its secret, and whether the headers that it already has are valid. Shopify documents its HMAC instead.
 const NodeSigner = `
 const { createHmac } = require('node:crypto')
@@ -83,6 +83,7 @@ type Signer struct {
 	out *json.Decoder
 }
 
+// StartSigner starts a program such as NodeSigner.
 func StartSigner(c *Cluster, program string, args ...string) *Signer {
 	cmd := exec.Command(program, args...)
 	cmd.Env, cmd.Stderr = append(os.Environ(), "NODE_PATH="+os.Getenv("ONCED_NODE_MODULES")), os.Stderr
@@ -98,6 +99,7 @@ func StartSigner(c *Cluster, program string, args ...string) *Signer {
 	return &Signer{t: c.T, in: json.NewEncoder(in), out: json.NewDecoder(out)}
 }
 
+// Sign returns the headers that sign a delivery, and reports whether its own are valid.
 func (s *Signer) Sign(d Delivery) (headers map[string]string, valid bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
