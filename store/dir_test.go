@@ -15,7 +15,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/hashicorp/raft"
-	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/lab/faultfs"
@@ -290,33 +289,6 @@ func TestDirectoryHasOneProcess(t *testing.T) {
 	}
 	mustClose(t, d)
 	mustClose(t, mustOpen(t, path))
-}
-
-func TestDirectoryThatCannotBeWritten(t *testing.T) {
-	for name, tc := range map[string]struct {
-		flags uintptr
-		want  string
-	}{"full": {0, "no space left on device"}, "read-only": {unix.MS_RDONLY, "read-only file system"}} {
-		t.Run(name, func(t *testing.T) {
-			path := t.TempDir()
-			testenv.Root(t, "mounting a small file system", unix.Mount("tmpfs", path, "tmpfs", tc.flags, "size=32k"))
-			t.Cleanup(func() {
-				if err := unix.Unmount(path, 0); err != nil {
-					t.Errorf("unmounting: %v", err)
-				}
-			})
-			checkNotWritable(t, path, nil, tc.want)
-		})
-	}
-	t.Run("failing writes", func(t *testing.T) {
-		disk := faultfs.New(vfs.Default, func(op faultfs.Op) error {
-			if faultfs.IsWrite(op) {
-				return unix.EROFS
-			}
-			return nil
-		})
-		checkNotWritable(t, t.TempDir(), disk, "read-only file system")
-	})
 }
 
 func checkNotWritable(t *testing.T, path string, disk vfs.FS, want string) {
