@@ -178,6 +178,7 @@ func TestVerdicts(t *testing.T) {
 		code                     int
 	}{
 		{name: "pass", shown: "1 passed, 0 failed, 0 skipped\n"},
+		{name: "nothing ran", a: "t.Skip(`no browser`)", b: "t.SkipNow()", shown: "0 passed, 0 failed, 2 skipped\n"},
 		{name: "missed precondition", a: missed, shown: inconclusive, code: 75},
 		{name: "violation afterward", a: missed + `t.Error("charged twice")`, shown: "charged twice", code: 1},
 		{name: "violation in another package", a: missed, b: `t.Error("charged twice")`, shown: "charged twice", code: 1},
@@ -189,7 +190,7 @@ func TestVerdicts(t *testing.T) {
 				func TestMain(m *testing.M) { verdict.Run(m, nil) }
 				func TestIt(t *testing.T) { `+body+` }`)
 		}
-		write("scripts/lib/checks.sh", "check_vet() { go_test "+c.flags+" ./a ./b; }")
+		write("scripts/lib/checks.sh", "check_vet() { row='vet ci untimed - - "+c.flags+" ./a ./b'; run_suite; }")
 		cmd := exec.Command("bash", filepath.Join(dir, "scripts/test"), "vet")
 		out, _ := cmd.CombinedOutput()
 		if code := cmd.ProcessState.ExitCode(); code != c.code || !strings.Contains(string(out), c.shown) {

@@ -19,6 +19,7 @@ const printRuns = `
 	source scripts/lib/suites.sh
 	enter_module() { cd "$1"; }
 	go() { :; }
+	compile() { :; }
 	go_test() { echo "$check $PWD $*"; }
 	while read -r check set _ _ tags arguments; do
 		[[ -z $arguments ]] || run_tests "$set" "$tags" $arguments

@@ -3,7 +3,7 @@
 //
 //	go test -json ./... | go run ./scripts/gotest -dir DIR
 //
-// It appends to the files DIR/skips, DIR/times, and DIR/inconclusive, which scripts/lib/runner.sh
+// It appends to the files passed, skips, times, and inconclusive in DIR, which scripts/lib/runner.sh
 // describes. It fails if a package has failed, unless that is only because of inconclusive tests. It
 // also fails if a package has no tests to run, because that happens when a test is renamed.
 package main
@@ -26,21 +26,25 @@ import (
 
 func main() {
 	verbose := flag.Bool("v", false, "print the output of all tests as it arrives")
-	dir := flag.String("dir", "", "the `directory` that receives the skipped, slow, and inconclusive tests")
+	dir := flag.String("dir", "", "the `directory` that receives the lists of tests")
 	flag.Parse()
-	const mode = os.O_WRONLY | os.O_APPEND | os.O_CREATE
-	skips, skipsErr := os.OpenFile(filepath.Join(*dir, "skips"), mode, 0o600)
-	times, timesErr := os.OpenFile(filepath.Join(*dir, "times"), mode, 0o600)
-	inconclusive, inconclusiveErr := os.OpenFile(filepath.Join(*dir, "inconclusive"), mode, 0o600)
-	err := errors.Join(skipsErr, timesErr, inconclusiveErr)
-	if err == nil {
-		err = filter(os.Stdin, os.Stdout, skips, times, inconclusive, *verbose)
-		err = errors.Join(err, skips.Close(), times.Close(), inconclusive.Close())
-	}
-	if err != nil {
+	if err := filter(os.Stdin, os.Stdout, lists(*dir), *verbose); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+}
+
+// lists is a directory with a file for each list of tests.
+type lists string
+
+// add appends a line to a list.
+func (dir lists) add(list, line string) error {
+	file, err := os.OpenFile(filepath.Join(string(dir), list), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(file, line)
+	return errors.Join(err, file.Close())
 }
 
 // event is a line of go test -json. Test is empty in the events of a package.
@@ -49,9 +53,8 @@ type event struct {
 	Elapsed                       float64 // seconds
 }
 
-// filter reads events from in, writes the text for the reader to out, and lists tests in skips, times,
-// and inconclusive.
-func filter(in io.Reader, out, skips, times, inconclusive io.Writer, verbose bool) error {
+// filter reads events from in, writes the text for the reader to out, and adds the tests to their lists.
+func filter(in io.Reader, out io.Writer, dir lists, verbose bool) error {
 	show := out // receives output that was held back until its test had ended
 	if verbose {
 		show = io.Discard
@@ -95,16 +98,16 @@ func filter(in io.Reader, out, skips, times, inconclusive io.Writer, verbose boo
 			if isSubtest && parallel[e.Package+"."+e.Test] {
 				subtests[e.Package+"."+top] += e.Elapsed
 			}
+			name := path.Base(e.Package) + "." + e.Test
 			if e.Elapsed += subtests[e.Package+"."+e.Test]; !isSubtest && e.Test != "" && e.Elapsed >= 1 {
-				_, err := fmt.Fprintf(times, "%.0f\t%s.%s\n", e.Elapsed, path.Base(e.Package), e.Test)
-				problems = errors.Join(problems, err)
+				problems = errors.Join(problems, dir.add("times", fmt.Sprintf("%.0f\t%s", e.Elapsed, name)))
 			}
 			output := strings.Join(tests[e.Test], "")
 			switch {
 			case e.Test == "" && e.Action == "fail":
 				printAll(show, tests) // After a panic or a timeout, some tests have not ended.
 				clear(tests)
-				problems = errors.Join(problems, recordFailure(inconclusive, e.Package, output))
+				problems = errors.Join(problems, recordFailure(dir, e.Package, output))
 			case e.Test == "":
 				fmt.Fprintln(show, lastLine(output))
 				if strings.Contains(output, "no tests to run") {
@@ -114,8 +117,9 @@ func filter(in io.Reader, out, skips, times, inconclusive io.Writer, verbose boo
 			case e.Action == "fail":
 				fmt.Fprint(show, output)
 			case e.Action == "skip":
-				_, err := fmt.Fprintf(skips, "%s.%s\t%s\n", path.Base(e.Package), e.Test, skipReason(output))
-				problems = errors.Join(problems, err)
+				problems = errors.Join(problems, dir.add("skips", name+"\t"+skipReason(output)))
+			case !isSubtest:
+				problems = errors.Join(problems, dir.add("passed", name))
 			}
 			delete(tests, e.Test)
 		}
@@ -126,13 +130,13 @@ func filter(in io.Reader, out, skips, times, inconclusive io.Writer, verbose boo
 var missedPrecondition = regexp.MustCompile(`(?m)^INCONCLUSIVE: (.*)`)
 
 // recordFailure lists the inconclusive tests of a package that has not passed. It returns an error if there are none.
-func recordFailure(inconclusive io.Writer, pkg, output string) error {
+func recordFailure(dir lists, pkg, output string) error {
 	lines := missedPrecondition.FindAllStringSubmatch(output, -1)
 	if len(lines) == 0 {
 		return fmt.Errorf("%s has failed", pkg)
 	}
 	for _, line := range lines {
-		if _, err := fmt.Fprintf(inconclusive, "%s.%s\n", path.Base(pkg), line[1]); err != nil {
+		if err := dir.add("inconclusive", path.Base(pkg)+"."+line[1]); err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,8 @@ package main
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -17,9 +19,10 @@ func TestTimes(t *testing.T) {
 {"Action":"pass","Package":"a/b","Test":"TestParallel","Elapsed":2}
 {"Action":"pass","Package":"a/b","Elapsed":14}
 `
-	var times strings.Builder
-	err := filter(strings.NewReader(events), io.Discard, io.Discard, &times, io.Discard, false)
-	if want := "13\tb.TestSlow\n7\tb.TestParallel\n"; err != nil || times.String() != want {
-		t.Errorf("got %q and the error %v, want %q", times.String(), err, want)
+	dir := t.TempDir()
+	err := filter(strings.NewReader(events), io.Discard, lists(dir), false)
+	times, _ := os.ReadFile(filepath.Join(dir, "times"))
+	if want := "13\tb.TestSlow\n7\tb.TestParallel\n"; err != nil || string(times) != want {
+		t.Errorf("got %q and the error %v, want %q", times, err, want)
 	}
 }

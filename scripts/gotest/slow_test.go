@@ -4,7 +4,6 @@ package main
 
 import (
 	"bytes"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -65,16 +64,16 @@ func TestFilter(t *testing.T) {
 			if len(events) == 0 {
 				t.Fatalf("go test printed nothing: %v", err)
 			}
-			var out, skips strings.Builder
-			err = filter(bytes.NewReader(events), &out, &skips, io.Discard, io.Discard, c.verbose)
+			var out strings.Builder
+			err = filter(bytes.NewReader(events), &out, lists(dir), c.verbose)
 			if (err != nil) != (c.err != "") || err != nil && !strings.Contains(err.Error(), c.err) {
 				t.Errorf("got the error %v, want %q", err, c.err)
 			}
 			if got := out.String(); !strings.Contains(got, c.want) || !c.verbose && strings.Contains(got, "noise") {
 				t.Errorf("got the output %q, want %q, and nothing from tests that passed", got, c.want)
 			}
-			if skips.String() != c.skips {
-				t.Errorf("got the skips %q, want %q", skips.String(), c.skips)
+			if skips, _ := os.ReadFile(filepath.Join(dir, "skips")); string(skips) != c.skips {
+				t.Errorf("got the skips %q, want %q", skips, c.skips)
 			}
 		})
 	}

@@ -76,6 +76,9 @@ check_race() {
 	go_test -race -tags slow -timeout 15m $others
 }
 
+# Two suites run at a time. A run without tests first compiles the binary with faults, which would slow down the other suite.
+check_e2e() { { [[ ${row:?} != *./e2e/storage* ]] || go test -vet=off -tags e2e -run '^$' ./e2e/storage; } && run_suite; }
+
 # Nodes, gateways, and commands report to files, because a test may neither read their output nor see them exit.
 # shellcheck disable=SC2086
 check_racenodes() {
@@ -191,7 +194,7 @@ check_compose() {
 	need curl curl
 	need haproxy haproxy
 	# The test must run where the engine publishes its ports.
-	${ONCED_DOCKER_NETNS:+nsenter "--net=$ONCED_DOCKER_NETNS"} scripts/compose-test
+	read_tests ${ONCED_DOCKER_NETNS:+nsenter "--net=$ONCED_DOCKER_NETNS"} scripts/compose-test -json -vet=off
 }
 
 # campaign OPTION... injects faults into a cluster in its own network namespaces.
@@ -224,7 +227,7 @@ check_fuzz() {
 		printf '%s %s\n' "$file" "$target"
 		inputs=500000
 		[[ $target != FuzzCalls ]] || inputs=5000 # Each of its inputs has hundreds of calls.
-		go_test -run '^$' -fuzz "^$target\$" -fuzztime "${inputs}x" -fuzzminimizetime 20x -timeout 20m "./$(dirname "$file")" </dev/null || code=1
+		go_test -tags "$all_tags" -run '^$' -fuzz "^$target\$" -fuzztime "${inputs}x" -fuzzminimizetime 20x -timeout 20m "./$(dirname "$file")" </dev/null || code=1
 	done <<<"$targets"
 	return $code
 }

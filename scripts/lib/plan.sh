@@ -40,7 +40,7 @@ compose         ci   timed   binary          e2e,slow      ./e2e/compose
 chaos           all  timed
 race            all  timed
 slow            all  timed   binary,npm,pip  e2e,slow      -p=1 ./e2e/checkout ./e2e/frameworks ./e2e/gateway ./e2e/mistakes ./e2e/packaging ./e2e/security ./e2e/transfer
-versions        all  timed   binary,npm,pip
+versions        all  timed   binary,npm
 libraries       all  timed   binary,npm,pip  -             -race ./gateway/grpctest ./gateway/stripetest ./redisapi/clienttest
 console         all  timed   binary          -             ./console/browsertest
 site            all  timed   binary,npm-site slow          ./console/browsertest
@@ -61,29 +61,29 @@ fuzz            long timed   binary
 planted         long timed
 campaign        long timed"
 
-# These older names select a part of a check. Their directories and flags replace those of its row.
+# These older names select a part of a check. Their setup jobs, directories, and flags replace those of its row.
 readonly part_table="\
-short     quick      ./...
-search    exhaustive ./lab/explore
-virtual   exhaustive ./cluster
-commands  e2e        -p=2 -parallel=2 $commands
-services  e2e        ./e2e/compose
-systemd   e2e        ./e2e/install
-bundlers  slow       ./e2e/packaging
-grpc      libraries  -race ./gateway/grpctest
-stripe    libraries  -race ./gateway/stripetest
-redis     libraries  -race ./redisapi/clienttest
-catchup   extended   ./e2e/cluster
-generated extended   ./e2e/generated
-goinstall extended   ./e2e/packaging
-guards    extended   ./e2e/gateway
-import    extended   ./e2e/transfer
-labels    extended   ./console/browsertest
-resending extended   ./e2e/redis
-rotation  extended   ./e2e/security
-s3        extended   ./e2e/backup
-payments  orders     -run=^TestPayments$ ./e2e/frameworks
-payouts   orders     -run=^TestPayouts$ ./e2e/frameworks"
+short     quick      -              ./...
+search    exhaustive -              ./lab/explore
+virtual   exhaustive -              ./cluster
+commands  e2e        binary,npm,pip -p=2 -parallel=2 $commands
+services  e2e        binary         ./e2e/compose
+systemd   e2e        -              ./e2e/install
+bundlers  slow       binary         ./e2e/packaging
+grpc      libraries  binary,pip     -race ./gateway/grpctest
+stripe    libraries  binary         -race ./gateway/stripetest
+redis     libraries  binary,npm,pip -race ./redisapi/clienttest
+catchup   extended   binary         ./e2e/cluster
+generated extended   binary,npm,pip ./e2e/generated
+goinstall extended   binary         ./e2e/packaging
+guards    extended   binary,npm     ./e2e/gateway
+import    extended   binary         ./e2e/transfer
+labels    extended   binary         ./console/browsertest
+resending extended   binary,npm,pip ./e2e/redis
+rotation  extended   binary         ./e2e/security
+s3        extended   binary         ./e2e/backup
+payments  orders     binary,npm,pip -run=^TestPayments$ ./e2e/frameworks
+payouts   orders     binary,pip     -run=^TestPayouts$ ./e2e/frameworks"
 
 # These checks run without arguments. They must need only Go, Git, and Bash, and download nothing but Go modules.
 readonly quick_checks='format vet quick'
@@ -94,9 +94,9 @@ row_of() {
 	while read -r name rest; do
 		[[ $name != "$1" ]] || { echo "$name $rest"; return; }
 	done <<<"$check_table"
-	while read -r name check arguments; do
+	while read -r name check setup arguments; do
 		[[ $name == "$1" ]] || continue
-		read -r _ set kind setup tags _ <<<"$(row_of "$check")"
+		read -r _ set kind _ tags _ <<<"$(row_of "$check")"
 		echo "$check $set $kind $setup $tags $arguments"
 		return
 	done <<<"$part_table"

@@ -5,6 +5,7 @@
 #   output        its standard output and standard error
 #   skips         a line for each skip: the skipped part or "all", a tab, and the reason
 #   inconclusive  a line for each precondition that a Go test has missed
+#   passed        optional; a line for each Go test that has passed
 #   summary       optional; printed below the result, whereas the output is printed only after a failure
 #   times         a line for each Go test that took a second or more: the seconds, a tab, and the test
 #   cpu           the CPU time of the job and its processes, as seconds in user mode and seconds in the kernel

@@ -19,6 +19,7 @@ tagged_tests() {
 test_directories() {
 	local selection=()
 	[[ $1 == - ]] || selection=(-tags "$1" -run "$(tagged_tests "${1##*,}" $2)")
+	[[ $1 != e2e* ]] || compile -tags "$1" $2 || return
 	go_test ${selection[@]+"${selection[@]}"} "${@:3}" $2
 }
 
@@ -50,13 +51,14 @@ run_tests() {
 }
 
 # run_suite runs the tests in the row of the current check. It shows what they log after the word "counted".
-# shellcheck disable=SC2086 # The arguments are separated by spaces.
+# shellcheck disable=SC2086,SC2154 # The arguments are separated by spaces, and the job sets scratch.
 run_suite() {
 	local set tags arguments code
 	read -r _ set _ _ tags arguments <<<"${row:?}"
 	run_tests "$set" "$tags" $arguments
 	code=$?
-	sed -n 's/.* counted /    /p' "${scratch:?}/output" >"${scratch:?}/summary"
+	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
+	((code != 0)) || [[ -e $scratch/passed ]] || code=77 # Everything was skipped.
 	return $code
 }
 

@@ -76,11 +76,10 @@ wait_parts() {
 }
 
 # go_test ARGUMENT... runs go test. It leaves out go vet, which would analyze all dependencies again for each set of
-# flags; the checks run go vet themselves. Inconclusive tests are recorded, and are no failure here.
+# flags; the checks run go vet themselves.
 go_test() {
-	local verbose=false command=(go test -json -vet=off) argument known codes
+	local command=(go test -json -vet=off) argument
 	for argument; do
-		[[ $argument != -v ]] || verbose=true
 		if [[ $argument != -race ]]; then
 			command+=("$argument")
 		elif can_compile_c; then # A test that builds a program reuses the packages that were compiled without cgo.
@@ -89,8 +88,15 @@ go_test() {
 			skip_part 'the race detector' 'a C compiler is missing; install the packages gcc and libc6-dev'
 		fi
 	done
+	read_tests "${command[@]}"
+}
+
+# read_tests COMMAND... runs a command that calls go test -json. Inconclusive tests are recorded, and are no failure here.
+read_tests() {
+	local verbose=false known codes
+	[[ " $* " != *' -v '* ]] || verbose=true
 	known=$(<"$scratch/inconclusive")
-	"${command[@]}" | go run -C "$root" ./scripts/gotest -v="$verbose" -dir "$scratch"
+	"$@" | go run -C "$root" ./scripts/gotest -v="$verbose" -dir "$scratch"
 	codes=${PIPESTATUS[*]}
 	[[ $codes == '0 0' ]] || [[ $codes == '1 0' && $(<"$scratch/inconclusive") != "$known" ]]
 }
