@@ -26,7 +26,7 @@ import (
 // The two paths through the quick start, in the words of the page.
 const withCompose, withoutDocker = "with Compose", "without Docker"
 
-// TestReadme runs the commands of the README, while another program has port 8080. The quick checks cover its
+// TestReadme runs the commands of the README, while another program has port 8080. The checks demo and quick cover its
 // first screen.
 func TestReadme(t *testing.T) {
 	testenv.Programs(t, "curl")

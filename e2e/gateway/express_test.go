@@ -23,7 +23,7 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// faultyExample lists the changes to cmd/onced/test/charges/server.js. The charges survive a crash, every hundredth
+// faultyExample lists the changes to e2e/manual/test/charges/server.js. The charges survive a crash, every hundredth
 // request fails before the charge, and a charge takes long enough to be interrupted.
 var faultyExample = strings.NewReplacer(
 	"const app =", `import { appendFileSync, readFileSync, truncateSync } from 'node:fs'

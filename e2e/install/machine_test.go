@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // site is a private network for Debian machines, which have the files of two releases in /dist.
@@ -46,6 +48,10 @@ func newSite(t *testing.T, options ...string) *site {
 // installDebian builds the image of the machines.
 func (s *site) installDebian() {
 	const packages = "systemd,dbus,sudo,jq,rpm,curl,openssl,openssh-server,haproxy,prometheus,python3-redis"
+	testenv.Programs(s.t, "debootstrap")
+	if os.Geteuid() != 0 {
+		s.t.Skip("needs root, to create a Debian system in a temporary directory")
+	}
 	s.t.Log("installing Debian")
 	s.image = uniqueName("debian")
 	s.t.Cleanup(func() { s.host.try("docker rmi " + s.image) })

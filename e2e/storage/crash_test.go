@@ -212,7 +212,10 @@ func killDuringSnapshot(c *rig.Cluster, behind *nodes.Node, form rig.Form) (inte
 			})
 		}
 		ready := false
-		for end := time.Now().Add(rig.Timeout); !partial() && !ready && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		for ; !partial() && !ready; time.Sleep(time.Millisecond) {
+			if time.Since(start) > rig.Timeout {
+				t.Fatalf("%s neither receives a snapshot nor becomes ready", behind.Name)
+			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			ready = behind.Get(ctx, "/readyz", nil) == nil
 			cancel()

@@ -65,7 +65,7 @@
 //
 // # Running the search
 //
-// The ordinary tests search all histories with up to 3 faults, or about 2 in the other worlds. A gap counts as one.
+// With the tag exhaustive, the tests search all histories with up to 3 faults, or about 2 in the other worlds. A gap counts as one.
 // ONCED_EXPLORE_FAULTS sets another limit, which is at most 4 with a gap. Each additional fault makes
 // the search take about three times as long. A nightly run searches for about 10 minutes:
 //

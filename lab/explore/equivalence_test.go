@@ -13,7 +13,7 @@ func TestEqualStatesHaveEqualFutures(t *testing.T) { checkEqualStates(t, 1) }
 // checkEqualStates checks the states that histories with up to this number of faults reach.
 func checkEqualStates(t *testing.T, total uint8) {
 	for _, rules := range scenarios {
-		rules.Faults = Faults{Total: total, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+		rules.Faults = Faults{Total: min(total, 2), Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
 		if rules.Gap != "" {
 			rules.Faults.Total = 1
 		}

@@ -60,4 +60,4 @@ func faults(t *testing.T) uint8 {
 	return uint8(n)
 }
 
-func TestEqualStatesAfterMoreFaults(t *testing.T) { checkEqualStates(t, 2) }
+func TestEqualStatesAfterMoreFaults(t *testing.T) { checkEqualStates(t, faults(t)-1) }

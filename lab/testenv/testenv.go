@@ -28,7 +28,7 @@ func NotInThisRun(t testing.TB, reason string) {
 	t.Skip("not in this run: " + reason)
 }
 
-// Processes skips a test that starts processes if the flag -short is set.
+// Processes marks a test that uses other programs, so that go test does not cache its result. With -short, it skips the test.
 func Processes(t testing.TB) {
 	t.Helper()
 	prepareForPrograms()
