@@ -192,6 +192,7 @@ func TestVerdicts(t *testing.T) {
 		}
 		write("scripts/lib/checks.sh", "check_vet() { row='vet ci untimed - - "+c.flags+" ./a ./b'; run_suite; }")
 		cmd := exec.Command("bash", filepath.Join(dir, "scripts/test"), "vet")
+		cmd.Env = append(os.Environ(), "ONCED_CI=")
 		out, _ := cmd.CombinedOutput()
 		if code := cmd.ProcessState.ExitCode(); code != c.code || !strings.Contains(string(out), c.shown) {
 			t.Errorf("%s: want the exit code %d and %q, got %d and:\n%s", c.name, c.code, c.shown, code, out)

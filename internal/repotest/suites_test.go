@@ -57,10 +57,12 @@ func TestEachTestHasOneCheck(t *testing.T) {
 			}
 			slices.Sort(checks)
 			checks = slices.Compact(checks)
-			if len(checks) != 1 && !slices.Equal(checks, []string{"quick", "unit"}) {
-				t.Errorf("%s in %s belongs to the checks %q, want one; see scripts/lib/plan.sh", m[1], file, checks)
+			switch {
+			case len(checks) == 0:
+				t.Errorf("no check runs %s in %s; correct its build tags, or add its directory to a row of scripts/lib/plan.sh", m[1], file)
+			case len(checks) > 1 && !slices.Equal(checks, []string{"quick", "unit"}):
+				t.Errorf("the checks %q all run %s in %s; see scripts/lib/plan.sh", checks, m[1], file)
 			}
-			t.Log(file, m[1], checks)
 		}
 	}
 }

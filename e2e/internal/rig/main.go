@@ -1,10 +1,5 @@
 //go:build e2e
 
-// Package rig is the harness of the suites in e2e. It builds onced, and starts its commands, nodes, and gateways as
-// processes on loopback, with the help of lab/nodes.
-//
-// A suite's TestMain calls [Main]. A test then uses [StartNode] for a single node with its own flags, [StartCluster] for
-// nodes that it wants to kill and restart, and [Run] for a command. A failed test keeps the directories of its cluster.
 package rig
 
 import (
