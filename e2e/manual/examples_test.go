@@ -85,9 +85,9 @@ func requireFramework(t *testing.T, examples string) {
 	if strings.Contains(examples, "\nfrom rest_framework") {
 		testenv.Python(t, "rest_framework")
 	}
-	for _, framework := range []string{"uvicorn", "django", "gunicorn"} {
-		if strings.Contains(examples, "\npython3 -m "+framework) {
-			testenv.Python(t, framework)
+	for server, framework := range map[string]string{"uvicorn": "fastapi", "django": "django", "gunicorn": "flask"} {
+		if strings.Contains(examples, "\npython3 -m "+server) {
+			testenv.Python(t, server, framework)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 // SDKs. The scenarios are in test/recipes.mjs. Only the shop, which counts the charges, is not from the examples.
 func TestGraphQLAndMCP(t *testing.T) {
 	testenv.NodeModules(t, "@apollo/client", "@apollo/server", "@modelcontextprotocol/sdk")
-	testenv.Python(t, "uvicorn")
+	testenv.Python(t, "httpx2", "mcp", "uvicorn")
 	t.Parallel()
 	for _, recipe := range []struct{ name, example, extension, command string }{
 		{"graphql", "graphql", ".mjs", "node server.mjs"},
