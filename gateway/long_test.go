@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestOutageLong also measures the column without the breaker, and the rows that only document a limit.
+// TestOutageLong adds the slow parts of the table that TestOutage checks: the results without the breaker, and the
+// rows that only document a limit.
 func TestOutageLong(t *testing.T) { testOutage(t, true) }
 
 func TestOverloadedServiceLong(t *testing.T) { testOverloadedService(t, true) }

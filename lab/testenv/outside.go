@@ -23,8 +23,8 @@ var prepareForPrograms = sync.OnceFunc(func() {
 	}
 })
 
-// avoidTestCache keeps go test from caching the result, because it does not know the programs that a test starts or builds.
-// It caches a result only together with a log of the files that the test has opened.
+// avoidTestCache keeps go test from caching the result, because the cache does not track the programs that a test starts.
+// It removes the log of the files that the test has opened, without which go test caches nothing.
 func avoidTestCache() {
 	if !flag.Parsed() {
 		flag.Parse()

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// TestResultIsNotCached depends on the internals of go test, so it runs the real one. The other test shows that the cache works.
+// TestResultIsNotCached runs the real go test, because avoidTestCache depends on its internals.
+// TestNothing is the control, whose result must be cached.
 func TestResultIsNotCached(t *testing.T) {
 	Programs(t, "go")
 	for test, wantCached := range map[string]bool{"TestNothing": true, "TestWithProgram": false} {

@@ -129,7 +129,8 @@ func filter(in io.Reader, out io.Writer, dir lists, verbose bool) error {
 // missedPrecondition matches a line of internal/verdict, which prints them only after all tests have passed.
 var missedPrecondition = regexp.MustCompile(`(?m)^INCONCLUSIVE: (.*)`)
 
-// recordFailure lists the inconclusive tests of a package that has not passed. It returns an error if there are none.
+// recordFailure handles a failed package. It records its inconclusive tests if they caused the failure, and otherwise
+// returns an error.
 func recordFailure(dir lists, pkg, output string) error {
 	lines := missedPrecondition.FindAllStringSubmatch(output, -1)
 	if len(lines) == 0 {

@@ -99,7 +99,7 @@ func StartSigner(c *Cluster, program string, args ...string) *Signer {
 	return &Signer{t: c.T, in: json.NewEncoder(in), out: json.NewDecoder(out)}
 }
 
-// Sign returns the headers that sign a delivery, and reports whether its own are valid.
+// Sign returns the headers that sign a delivery, and reports whether its existing headers are valid.
 func (s *Signer) Sign(d Delivery) (headers map[string]string, valid bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
