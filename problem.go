@@ -107,7 +107,7 @@ type Problem struct {
 	Record     *Record       // the record that caused the problem, without its response; can be nil
 
 	// Refused is set with CodeUnavailable if onced has turned a new key away without trying to reserve it (spec §3.8). It is
-	// "overload", "disk", or "no_leader". Later releases can add reasons.
+	// "overload", "disk", "no_leader", or "tables_differ". Later releases can add reasons.
 	Refused string
 }
 

@@ -208,6 +208,7 @@ type FindingKind string
 const (
 	FindingSlowDisk     FindingKind = "slow_disk"     // the node's disk is slow or has stalled
 	FindingDisksFull    FindingKind = "disks_full"    // the cluster refuses new keys, because no majority has enough disk space
+	FindingTablesDiffer FindingKind = "tables_differ" // the checksums of the tables have differed, and no operator has cleared the incident
 	FindingCopiedNode   FindingKind = "copied_node"   // two processes have the same identity
 	FindingMovedNode    FindingKind = "moved_node"    // a member is not at the address that the cluster has stored
 	FindingStrayNode    FindingKind = "stray_node"    // the node has formed a cluster of its own in the place of another cluster's member
@@ -230,7 +231,7 @@ const (
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
 	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingMissingKey, FindingEncryption,
-	FindingAuthorize, FindingOldGateway, FindingDisksFull,
+	FindingAuthorize, FindingOldGateway, FindingDisksFull, FindingTablesDiffer,
 	nodeCertificate, // a gateway rejects the certificate of a node
 }
 

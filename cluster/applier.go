@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/legacy"
+	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )
 
@@ -34,11 +35,14 @@ type applier struct {
 	restored func(replaced bool)              // is called after Restore; set before Raft starts
 	mark     atomic.Pointer[store.CommitMark] // nil while no node runs
 
+	loadIncident func() // is called when the table may have another incident
+
 	appliedAt atomic.Pointer[time.Time] // of the last write
 	index     appliedIndex
 	leases    leases
 	entries   atomic.Uint64 // applied since the start
 	commands  atomic.Uint64
+	written   atomic.Uint64 // the index of the last entry for which hasWrite is true
 
 	stopped   bool   // no more entries are applied
 	skipUntil uint64 // entries up to this index were in the table at the start; 0 after all of them were skipped
@@ -53,7 +57,7 @@ var _ raft.BatchingFSM = (*applier)(nil)
 func newApplier(
 	dir *store.Dir, c *clock.Clock, w *watch.Watchers, log *slog.Logger, fatal func(error), caughtUp func() bool,
 ) *applier {
-	a := &applier{dir: dir, table: dir.Table(), clock: c, watchers: w, log: log, fatal: fatal, caughtUp: caughtUp}
+	a := &applier{dir: dir, table: dir.Table(), clock: c, watchers: w, log: log, fatal: fatal, caughtUp: caughtUp, loadIncident: func() {}}
 	a.skipUntil = a.table.Applied()
 	a.index.store(a.skipUntil)
 	a.leases.reset()
@@ -161,7 +165,7 @@ func (a *applier) apply(logs []*raft.Log, responses []any) (err error) {
 	defer a.catchPanic(&err)
 	started := time.Now()
 	tx := a.table.Begin()
-	recorder := leaseRecorder{Tx: tx}
+	recorder := changeRecorder{Tx: tx}
 	var stamp int64
 	for i, l := range logs {
 		if l.Type != raft.LogCommand {
@@ -182,6 +186,9 @@ func (a *applier) apply(logs []*raft.Log, responses []any) (err error) {
 		}
 		responses[i] = &appliedEntry{results: results, started: started}
 		stamp = max(stamp, entry.StampMs)
+		if hasWrite(entry) {
+			a.written.Store(l.Index)
+		}
 		a.entries.Add(1)
 		a.commands.Add(uint64(len(entry.Commands)))
 	}
@@ -190,6 +197,9 @@ func (a *applier) apply(logs []*raft.Log, responses []any) (err error) {
 		return err
 	}
 	a.leases.apply(recorder.changes)
+	if recorder.incidentChanged {
+		a.loadIncident()
+	}
 	a.clock.Saw(stamp)
 	if stamp != 0 && a.caughtUp() {
 		a.clock.Heard(last.Term, stamp)
@@ -227,6 +237,7 @@ func (a *applier) Restore(r io.ReadCloser) error {
 		return fmt.Errorf("restoring a snapshot: %w", err)
 	}
 	a.leases.reset()
+	a.loadIncident()
 	a.restored(a.table.Applied() != before)
 	a.log.Info("restored the table from a snapshot", "index_before", before, "index", a.table.Applied())
 	a.index.store(a.table.Applied())
@@ -234,13 +245,19 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// leaseRecorder is an fsm.Tx that records the changes of leases.
-type leaseRecorder struct {
+// changeRecorder is an fsm.Tx that records the changes of leases and of the incident.
+type changeRecorder struct {
 	fsm.Tx
-	changes []leaseChange
+	changes         []leaseChange
+	incidentChanged bool
 }
 
-func (r *leaseRecorder) PutRow(id onced.ID, old, row *fsm.Row) {
+func (r *changeRecorder) PutValue(id onced.ID, old, v *fsm.Value) {
+	r.incidentChanged = r.incidentChanged || id == replicas.IncidentID
+	r.Tx.PutValue(id, old, v)
+}
+
+func (r *changeRecorder) PutRow(id onced.ID, old, row *fsm.Row) {
 	if from, to := leaseEnd(old), leaseEnd(row); from != to {
 		r.changes = append(r.changes, leaseChange{from, to})
 	}

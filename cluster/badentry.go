@@ -7,16 +7,21 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/replicas"
 )
 
 // errBadEntry marks a failure that can be the same on every node, because a log entry causes it.
 var errBadEntry = errors.New("keep the data directory, and follow docs/backup.md#an-entry-cannot-be-applied")
 
-// badEntry returns the error for an entry that has failed. An entry from a newer release has its own advice.
+// badEntry returns the error for an entry that has failed. An entry from a newer release and a verdict have their own advice.
 func badEntry(index uint64, cause error) error {
 	if Refused(cause) {
 		return cause
+	}
+	if errors.Is(cause, fsm.ErrDiverged) {
+		return fmt.Errorf("%w; keep the data directory, and follow %s", cause, replicas.Guide)
 	}
 	return fmt.Errorf("entry %d cannot be applied: %w; %w", index, cause, errBadEntry)
 }

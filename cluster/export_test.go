@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
@@ -19,9 +21,6 @@ func (n *Node) LocalStatus() onced.ClusterStatus { return n.localStatus() }
 
 // Fail calls fail.
 func (n *Node) Fail(err error) { n.fail(err) }
-
-// CompareChecksums calls compareChecksumsNow.
-func (n *Node) CompareChecksums(ctx context.Context) { n.compareChecksumsNow(ctx) }
 
 // TakeSnapshot calls takeSnapshot.
 func (n *Node) TakeSnapshot() error { return n.takeSnapshot(n.raft.Load()) }
@@ -108,3 +107,40 @@ func (n *Node) CloseFiles() error { return errors.Join(n.applier.closeMark(), n.
 
 // CommitIndex returns Raft's commit index.
 func (n *Node) CommitIndex() uint64 { return n.raft.Load().CommitIndex() }
+
+// Findings returns the node's own findings.
+func (n *Node) Findings() []onced.Finding { return n.findings.List() }
+
+// DelayTable makes the node apply entries that much later than the others. The node must be idle.
+func (n *Node) DelayTable(d time.Duration) {
+	n.applier.caughtUp = func() bool {
+		sleep(n.ctx, time.Until(time.UnixMilli(n.table.Meta().Clock).Add(d)))
+		return true
+	}
+}
+
+// CountChecksumCalls counts the calls for the node's checksum from now on.
+func (n *Node) CountChecksumCalls() *atomic.Int64 {
+	calls := new(atomic.Int64)
+	n.link.Handle(pathChecksum, func(ctx context.Context, request []byte) ([]byte, error) {
+		calls.Add(1)
+		return n.checksums.handle(ctx, request)
+	})
+	return calls
+}
+
+// ChecksumForOlderLeader returns what release 1.2.0 would read from the node's response.
+func (n *Node) ChecksumForOlderLeader(mark uint64) (uint64, error) {
+	response, err := n.checksums.handle(context.Background(), appendVarints(nil, mark))
+	checksum, _ := protowire.ConsumeFixed64(response)
+	return checksum, err
+}
+
+// RespondLikeOlderRelease makes the node ignore all but the mark in a call for its checksum, and return only the checksum.
+func (n *Node) RespondLikeOlderRelease() {
+	n.link.Handle(pathChecksum, func(_ context.Context, request []byte) ([]byte, error) {
+		mark, _ := protowire.ConsumeVarint(request)
+		checksum, err := n.ChecksumForOlderLeader(mark)
+		return protowire.AppendFixed64(nil, checksum), err
+	})
+}

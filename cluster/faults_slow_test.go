@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
@@ -67,14 +66,7 @@ func TestDifferentTable(t *testing.T) {
 	c.start(changed)
 	c.waitReady()
 	write(t, c.nodes[c.leader()], "after")
-	for c.nodes[changed].Err() == nil {
-		c.nodes[c.leader()].CompareChecksums(context.Background())
-		select {
-		case <-c.nodes[changed].Done():
-		case <-time.After(50 * time.Millisecond): // the node has not responded in time
-		}
-	}
-	if err := c.nodes[changed].Err(); !errors.Is(err, fsm.ErrDiverged) {
+	if err := c.waitStopped(changed); !errors.Is(err, fsm.ErrDiverged) {
 		t.Errorf("the changed node has stopped with the error %v, want ErrDiverged", err)
 	}
 	for i, n := range c.nodes {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/onced/onced/cluster/lineage"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/internal/replicas"
 )
 
 // pathHistory returns a historyReply in JSON. Older releases do not know it.
@@ -41,7 +43,8 @@ type historyReply struct {
 //     node is already in a later term.
 //   - What two nodes have committed must never differ, whatever their terms are.
 //
-// A snapshot replaces the table without a copy only if the leader provably has this node's entries.
+// A snapshot replaces the table without a copy only if the leader provably has this node's entries, and no majority has
+// outvoted this node. A majority can consist of a damaged table and its copy.
 type historyGuard struct {
 	fullTransport
 	history *committedHistory
@@ -50,6 +53,8 @@ type historyGuard struct {
 	timeout time.Duration  // the election timeout
 	leave   func(lostNote) // is called when a leader without this node's entries is there to stay
 
+	nodeID   string
+	incident func() *replicas.Incident
 	receiver *catchup.Receiver
 	passed   chan raft.RPC
 	ctx      context.Context // ends with Close
@@ -78,6 +83,15 @@ func (g *historyGuard) Consumer() <-chan raft.RPC { return g.passed }
 func (g *historyGuard) Close() error {
 	g.cancel()
 	return g.fullTransport.Close()
+}
+
+// InstallSnapshot implements raft.Transport.
+func (g *historyGuard) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, request *raft.InstallSnapshotRequest,
+	response *raft.InstallSnapshotResponse, data io.Reader) error {
+	if g.incident().IsUndecided() {
+		return errUndecided
+	}
+	return g.fullTransport.InstallSnapshot(id, addr, request, response, data)
 }
 
 // run passes messages to Raft until the transport is closed.
@@ -228,7 +242,10 @@ func (g *historyGuard) checkSnapshot(l *leaderCheck, m *raft.InstallSnapshotRequ
 		return err
 	}
 	table := g.history.dir.Table()
-	if replaces := table.Applied() < m.LastLogIndex && table.Meta().ClusterID != ""; replaces && !reply.Committed.Contain(own) {
+	replaces := table.Applied() < m.LastLogIndex && table.Meta().ClusterID != ""
+	incident := g.incident()
+	isDisputed := incident.IsUndecided() || (incident != nil && slices.Contains(incident.Outvoted, g.nodeID))
+	if replaces && (isDisputed || !reply.Committed.Contain(own)) {
 		path, err := g.history.dir.KeepTable()
 		if err != nil {
 			g.log.Warn("refusing the leader's snapshot, because this node cannot keep a copy of its table", "error", err)

@@ -2,13 +2,10 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/propose"
@@ -26,10 +23,6 @@ const (
 	clockInterval = 10 * time.Second
 	clockTimeout  = time.Second
 	clockGrace    = 50 * time.Millisecond // for the remaining replies after a majority has replied
-
-	checksumInterval    = 10 * time.Second
-	checksumEntries     = 10_000
-	checksumMaxInterval = time.Minute
 )
 
 // removeExpired removes records whose time is over. If a lease ends or a second passes without a
@@ -131,82 +124,4 @@ func (n *Node) readClocks(ctx context.Context) []clock.Answer {
 		}
 	}
 	return clocks
-}
-
-// compareChecksums regularly compares the checksums of the voters' tables, if something has been
-// written.
-func (n *Node) compareChecksums(ctx context.Context) {
-	entries, last := n.applier.entries.Load(), time.Now()
-	every(ctx, checksumInterval, func() {
-		written := n.applier.entries.Load() - entries
-		if written == 0 || written < checksumEntries && time.Since(last) < checksumMaxInterval {
-			return
-		}
-		n.compareChecksumsNow(ctx)
-		entries, last = n.applier.entries.Load(), time.Now()
-	})
-}
-
-// compareChecksumsNow marks an entry of the log and collects the voters' checksums at that entry.
-// If they differ, it writes the majority's checksum to the log, so that the nodes with another one
-// stop.
-func (n *Node) compareChecksumsNow(ctx context.Context) {
-	markCommand := &command.Command{Kind: &command.Command_ChecksumMark{ChecksumMark: &command.ChecksumMark{}}}
-	mark, err := n.retrier.Submit(ctx, markCommand, propose.CallerOwner)
-	if err != nil {
-		return
-	}
-	counts := n.countChecksums(ctx, mark.Index)
-	if len(counts) < 2 {
-		return
-	}
-	for checksum, count := range counts {
-		if 2*count > n.voterCount() {
-			n.log.Error("tables differ; the minority stops", "entry", mark.Index, "checksums", len(counts))
-			verdict := &command.ChecksumVerdict{MarkIndex: mark.Index, History: checksum}
-			_ = n.writeCommand(ctx, &command.Command{Kind: &command.Command_ChecksumVerdict{ChecksumVerdict: verdict}})
-			return
-		}
-	}
-	n.log.Error("tables differ and no majority agrees; stop the cluster and compare backups",
-		"entry", mark.Index, "checksums", len(counts))
-}
-
-// countChecksums counts the voters by their checksum at the mark. It leaves out those that do not
-// respond.
-func (n *Node) countChecksums(ctx context.Context, mark uint64) map[uint64]int {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.RequestTimeout)
-	defer cancel()
-	counts := map[uint64]int{}
-	if meta := n.table.Meta(); meta.MarkIndex == mark {
-		counts[meta.MarkHistory]++
-	}
-	others := n.otherVoters()
-	replies := n.callAll(ctx, others, pathChecksum, appendVarints(nil, mark))
-	for range others {
-		if r := <-replies; r.err == nil {
-			if checksum, size := protowire.ConsumeFixed64(r.body); size > 0 {
-				counts[checksum]++
-			}
-		}
-	}
-	return counts
-}
-
-// handleChecksum waits until this node's table contains the mark, and returns the checksum at that
-// entry.
-func (n *Node) handleChecksum(ctx context.Context, request []byte) ([]byte, error) {
-	v, err := parseVarints(request, 1)
-	if err != nil {
-		return nil, err
-	}
-	mark := v[0]
-	if err := n.applier.index.wait(ctx, mark); err != nil {
-		return nil, err
-	}
-	meta := n.table.Meta()
-	if meta.MarkIndex != mark {
-		return nil, fmt.Errorf("the table's last mark is at entry %d", meta.MarkIndex)
-	}
-	return protowire.AppendFixed64(nil, meta.MarkHistory), nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/internal/watchable"
 	"github.com/onced/onced/store"
 )
@@ -69,6 +70,8 @@ type Node struct {
 	laggards      *catchup.Tracker
 	receiver      *catchup.Receiver
 	history       *committedHistory // set before raft
+	checksums     checksums
+	incident      atomic.Pointer[replicas.Incident] // as in the table; nil if there is none
 
 	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster
 	elected       watchable.Value[bool]           // Raft's last leadership notification

@@ -24,7 +24,7 @@ const (
 	pathReadIndex = "/cluster/read-index" // returns the leader's applied index, term, and time
 	pathClock     = "/cluster/clock"      // returns a clock.Answer
 	pathTerm      = "/cluster/term"       // returns the node's term and the last index of its log
-	pathChecksum  = "/cluster/checksum"   // returns the table's checksum at an entry
+	pathChecksum  = "/cluster/checksum"   // see checksums.handle
 	pathState     = "/cluster/state"      // returns a memberState in JSON; see memberNotices.revisions for the request
 	pathReplays   = "/cluster/replays"    // returns the onced.Replays of an onced.ID, both in JSON
 	pathFull      = "/cluster/full"       // tells a member that the cluster is full; it has no body
@@ -57,7 +57,8 @@ func (n *Node) registerHandlers() {
 		n.fullAt.Store(new(time.Now()))
 		return nil, nil
 	})
-	n.handle(pathChecksum, n.handleChecksum)
+	n.handle(pathChecksum, n.checksums.handle)
+	n.handle(pathRange, n.handleRange)
 	n.handle(pathState, func(_ context.Context, request []byte) ([]byte, error) { return json.Marshal(n.stateFor(request)) })
 	n.handle(pathPurge, n.upkeep.handlePurge)
 	n.handle(pathReplays, n.replays.Handle)

@@ -134,6 +134,8 @@ func (c Config) openPort(serverID, addr, advertise string) (*peer.Port, error) {
 // assemble creates the node's components.
 func (n *Node) assemble() error {
 	n.applier = newApplier(n.dir, n.clock, n.watchers, n.log, n.fail, n.caughtUp.Load)
+	n.applier.loadIncident, n.checksums.node = n.loadIncident, n
+	n.loadIncident()
 	n.prepareCatchUp()
 	guard, err := n.newGuard()
 	if err != nil {

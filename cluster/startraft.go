@@ -84,6 +84,7 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 	transport := &historyGuard{
 		fullTransport: n.laggards.Transport(logs.Transport(inner)), history: n.history, link: n.link, log: n.log,
 		timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft, passed: make(chan raft.RPC), receiver: n.receiver,
+		nodeID: n.cfg.NodeID, incident: n.incident.Load,
 	}
 	transport.ctx, transport.cancel = context.WithCancel(context.WithoutCancel(n.ctx))
 	if len(d.Bootstrap) > 0 {

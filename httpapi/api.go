@@ -131,6 +131,9 @@ func (a *api) routes() map[string]methods {
 		routes["/debug/pprof/{name}"] = methods{"GET": profileEndpoint}
 		routes["/v1/backup"] = methods{"GET": {name: "backup", right: tokens.MayBackUp, params: []string{"stale"}, serve: (*call).backup}}
 	}
+	if _, ok := a.Admin.(comparer); ok {
+		addComparison(routes)
+	}
 	if a.Searcher != nil {
 		routes["/v1/search"] = methods{
 			"GET": {name: "search", right: read, params: []string{"id", "all_tenants", "scope", "limit", "cursor"}, serve: (*call).search},

@@ -56,7 +56,7 @@ func (t *Table) eachDue(now int64, limit int, use func(item fsm.DueItem, stored 
 		if now < math.MaxInt64 {
 			end, floor = appendTime(nil, spaceDue, now+1), now+1
 		}
-		err := d.each(&pebble.IterOptions{LowerBound: appendTime(nil, spaceDue, d.dueFloor), UpperBound: end}, func(key, value []byte) error {
+		err := each(d, &pebble.IterOptions{LowerBound: appendTime(nil, spaceDue, d.dueFloor), UpperBound: end}, func(key, value []byte) error {
 			item, err := decodeDue(key)
 			if err == nil {
 				floor, err = min(floor, item.At), use(item, value)

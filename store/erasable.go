@@ -81,7 +81,7 @@ func (t *Table) scanIDs(space byte, q ListQuery, read func(source, onced.ID, []b
 // SessionsWithValues returns the names of the sessions whose results contain a value.
 func (t *Table) SessionsWithValues() (names []string, err error) {
 	err = t.use(func(d *db) error {
-		return d.each(&pebble.IterOptions{LowerBound: []byte{spaceSession}, UpperBound: spaceEnd(spaceSession)}, func(key, b []byte) error {
+		return each(d, &pebble.IterOptions{LowerBound: []byte{spaceSession}, UpperBound: spaceEnd(spaceSession)}, func(key, b []byte) error {
 			s, err := fsm.DecodeSession(b)
 			if err == nil && s.HasOldValues() {
 				names = append(names, string(key[1:]))

@@ -192,7 +192,7 @@ func (d *db) scan(space byte, use func(key, value []byte) error) error {
 		}
 		bounds, n := &pebble.IterOptions{LowerBound: from, UpperBound: spaceEnd(space)}, 0
 		from = nil
-		err := d.each(bounds, func(key, value []byte) error {
+		err := each(d, bounds, func(key, value []byte) error {
 			if n++; n > scanStep {
 				from = bytes.Clone(key)
 				return errEnough

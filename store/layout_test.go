@@ -31,7 +31,7 @@ func raise(tx *Tx) {
 // countKeys returns the number of pointers and of detached responses.
 func countKeys(t testing.TB, table *Table) (pointers, responses int) {
 	t.Helper()
-	if err := table.db.each(nil, func(key, value []byte) error {
+	if err := each(table.db, nil, func(key, value []byte) error {
 		if key[0] == spaceResponse {
 			responses++
 		} else if isFiltered(key) && key[0] != spaceCancel && isPointer(value) {

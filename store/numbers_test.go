@@ -109,7 +109,7 @@ func sharedEncodings(t *testing.T) string {
 		tx.PutDecision(fsm.DueItem{At: 6, Decision: 7, ID: key}, filled[onced.Decision]())
 	})
 	var b strings.Builder
-	if err := table.db.each(nil, func(key, value []byte) error {
+	if err := each(table.db, nil, func(key, value []byte) error {
 		_, err := fmt.Fprintf(&b, "key %+q = %.400x.\n", key, value)
 		return err
 	}); err != nil {

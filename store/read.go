@@ -59,8 +59,8 @@ func readOpenRow(s *pebble.Snapshot, id onced.ID) (*fsm.Row, error) {
 var errEnough = errors.New("enough keys")
 
 // each calls use with each key in a range.
-func (d *db) each(bounds *pebble.IterOptions, use func(key, value []byte) error) error {
-	iter, err := d.NewIter(bounds)
+func each(from pebble.Reader, bounds *pebble.IterOptions, use func(key, value []byte) error) error {
+	iter, err := from.NewIter(bounds)
 	if err != nil {
 		return err
 	}

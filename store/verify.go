@@ -33,7 +33,7 @@ func (t *Table) verify(p Progress) (records int, err error) {
 		}
 		p.Begin("verify", "records")
 		var links linkSum
-		err = d.each(nil, func(key, value []byte) error {
+		err = each(d, nil, func(key, value []byte) error {
 			if err := d.decodeAny(key, value); err != nil {
 				return fmt.Errorf("%w: %.200q: %w", ErrDamaged, key, err)
 			}

@@ -2,7 +2,7 @@
 //
 // Its exit code is 0 for success, 1 for a failure, and 2 if the command refused to start because of invalid settings
 // or an unsafe state. A refused command prints one line and has changed nothing. onced status exits with 3 if the
-// cluster is degraded, and onced doctor if it has only warnings.
+// cluster is degraded, onced doctor if it has only warnings, and onced compare if it has only left out a node.
 package main
 
 import (
@@ -37,20 +37,22 @@ type commands struct {
 	Reconnect setupcmd.Reconnect `cmd:"" group:"Set up production" help:"Update a service's folder after a restore, or after the nodes have changed."`
 	Renew     setupcmd.Renew     `cmd:"" group:"Set up production" help:"Renew the nodes' certificates, or write the folder for another machine."`
 
-	Status  statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
-	Doctor  doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
-	Keys    keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
-	Routes  routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
-	Gap     gapCommand         `cmd:"" group:"Operate a cluster" help:"Start or end a gap, the period in which routes look up each new key before they run it."`
-	Members membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
-	Move    moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
-	Upgrade upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
-	Migrate migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from onced 0.1.0."`
-	Backup  backupCommand      `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
-	Import  transfercmd.Import `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
-	Export  transfercmd.Export `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`
-	Restore restoreCommand     `cmd:"" group:"Operate a cluster" help:"Create a new cluster from a backup."`
-	Recover recoverCommand     `cmd:"" group:"Operate a cluster" help:"Create a new cluster from one node, after a majority is lost for good."`
+	Status   statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
+	Doctor   doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
+	Compare  compareCommand     `cmd:"" group:"Operate a cluster" help:"List the keys that the nodes do not store alike. It changes nothing."`
+	Incident incidentCommand    `cmd:"" group:"Operate a cluster" help:"Clear the incident about tables that differed."`
+	Keys     keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
+	Routes   routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
+	Gap      gapCommand         `cmd:"" group:"Operate a cluster" help:"Start or end a gap, the period in which routes look up each new key before they run it."`
+	Members  membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
+	Move     moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
+	Upgrade  upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
+	Migrate  migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from onced 0.1.0."`
+	Backup   backupCommand      `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
+	Import   transfercmd.Import `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
+	Export   transfercmd.Export `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`
+	Restore  restoreCommand     `cmd:"" group:"Operate a cluster" help:"Create a new cluster from a backup."`
+	Recover  recoverCommand     `cmd:"" group:"Operate a cluster" help:"Create a new cluster from one node, after a majority is lost for good."`
 
 	Dev      devCommand      `cmd:"" group:"Try it" help:"Run a gateway for a service on this machine. Its keys are deleted when it stops."`
 	Demo     demoCommand     `cmd:"" group:"Try it" help:"Send payments with and without onced, and compare what was charged."`

@@ -18,6 +18,8 @@ const (
 	Overload = "overload"
 	Disk     = "disk"
 	NoLeader = "no_leader" // It is the view of one node, so another one may accept the key.
+
+	TablesDiffer = "tables_differ"
 )
 
 // Refusal returns the problem for a new key that is turned away.

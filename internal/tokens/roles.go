@@ -34,6 +34,7 @@ const (
 	MayChangeMembers     = RoleAdmin
 	MayDiagnose          = RoleAdmin
 	MayBackUp            = RoleBackup
+	MayCompare           = RoleOperator // compare the tables, and clear the incident
 	MayImport            = RoleOperator
 	MayExport            = RoleOperator | RoleBackup
 	MayReadKeys          = MayUseKeys | RoleSupport

@@ -39,7 +39,8 @@ type Node interface {
 
 	// Ready returns nil if the node can serve all calls, and otherwise the reason why not.
 	Ready() error
-	// CheckIntake returns a problem while the cluster takes no new keys, because it lacks a leader or disk space.
+	// CheckIntake returns a problem while the cluster takes no new keys, because it lacks a leader or disk space,
+	// or because its tables differ.
 	CheckIntake() error
 	// IsReturning reports whether the node had not caught up since its start, but can ask a leader instead of its own table.
 	// While it was down, an operator may have erased a response.

@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/protect"
 )
 
@@ -87,14 +88,15 @@ func ParseExportCursor(cursor string) (from []byte, _ error) {
 
 // ExportPage returns the page for the results of store.Table.Export. meta must be read after them.
 func ExportPage(items []onced.Item, next []byte, meta fsm.Meta) onced.ExportResult {
-	page := onced.ExportResult{Items: slices.DeleteFunc(items, isGatewayLock), NextCursor: base64.RawURLEncoding.EncodeToString(next)}
+	page := onced.ExportResult{Items: slices.DeleteFunc(items, staysInCluster), NextCursor: base64.RawURLEncoding.EncodeToString(next)}
 	if next == nil {
 		page.Routes = fsm.ExportRoutes(meta)
 	}
 	return page
 }
 
-// isGatewayLock reports whether the item is a lock for a lookup. After an import, it would never expire.
-func isGatewayLock(item onced.Item) bool {
-	return item.Scope == protect.InternalScope && item.State == onced.StateUnknown
+// staysInCluster reports whether the item is a lock for a lookup, which would never expire after an import, or the incident.
+func staysInCluster(item onced.Item) bool {
+	isLock := item.Scope == protect.InternalScope && item.State == onced.StateUnknown
+	return isLock || item.ID == replicas.IncidentID
 }

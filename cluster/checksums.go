@@ -1,0 +1,149 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/replicas"
+)
+
+// After a write, the leader writes a mark to the log, at which each node saves its checksum. It then asks the voters for
+// their last marks until all of them have agreed. If they differ, it stores an incident. If a majority agrees, it also
+// writes a verdict, at which the other nodes stop.
+
+const checksumInterval = time.Second
+
+// checksums is a node's part in that.
+type checksums struct {
+	node     *Node
+	agreedAt atomic.Int64 // the replicas.Tally.Floor for this node's next term, as the last leader has sent it
+}
+
+// compare runs on the leader.
+func (c *checksums) compare(ctx context.Context) {
+	tally := &replicas.Tally{Floor: onced.Instant(c.agreedAt.Load())}
+	every(ctx, checksumInterval, func() {
+		if err := c.compareOnce(ctx, tally); err != nil {
+			c.node.log.Debug("comparing checksums", "error", err)
+		}
+	})
+}
+
+func (c *checksums) compareOnce(ctx context.Context, tally *replicas.Tally) error {
+	n := c.node
+	incident := n.incident.Load()
+	began := onced.Instant(n.table.Meta().Clock)
+	// While an incident is undecided, the mark stays the same, so that a slow voter reaches it and decides.
+	isStale := n.applier.written.Load() >= tally.Last() && !incident.IsUndecided()
+	if isStale || tally.Last() == 0 {
+		if err := n.writeCommand(ctx, &command.Command{Kind: &command.Command_ChecksumMark{}}); err != nil {
+			return err
+		}
+	}
+	own := c.lastMark()
+	tally.Add(own, began)
+	others := n.otherVoters()
+	voters := []string{n.cfg.NodeID}
+	for _, m := range others {
+		voters = append(voters, peer.NodeName(m.ID))
+	}
+	agreedAt, allAgree := tally.Agreed(voters)
+	c.agreedAt.Store(int64(agreedAt))
+	if allAgree && !incident.IsUndecided() {
+		return nil
+	}
+	reports := c.callVoters(ctx, others, own.Index)
+	reports[n.cfg.NodeID] = own
+	result := tally.Count(reports, len(voters))
+	// The incident comes first, because the verdict can stop this node.
+	if next := incident.With(result, onced.Instant(n.table.Meta().Clock)); next != nil {
+		n.log.Error("tables differ", "entry", own.Index, "incident", next.String())
+		if err := n.writeIncident(ctx, next); err != nil {
+			return err
+		}
+	}
+	needsVerdict := len(result.Outvoted) > 0 || incident.IsUndecided()
+	if !needsVerdict || result.Majority == nil {
+		return nil
+	}
+	verdict := &command.ChecksumVerdict{MarkIndex: own.Index, History: result.Majority.Checksum}
+	return n.writeCommand(ctx, &command.Command{Kind: &command.Command_ChecksumVerdict{ChecksumVerdict: verdict}})
+}
+
+func (c *checksums) lastMark() replicas.Mark {
+	meta := c.node.table.Meta()
+	return replicas.Mark{Index: meta.MarkIndex, Checksum: meta.MarkHistory}
+}
+
+// callVoters returns the last marks of the voters that respond.
+func (c *checksums) callVoters(ctx context.Context, voters []raft.Server, mark uint64) map[string]replicas.Mark {
+	n := c.node
+	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.ElectionTimeout)
+	defer cancel()
+	replies := n.callAll(ctx, voters, pathChecksum, appendVarints(nil, mark, n.servingTerm.Load(), uint64(c.agreedAt.Load())))
+	reports := map[string]replicas.Mark{}
+	for range voters {
+		r := <-replies
+		checksum, size := protowire.ConsumeFixed64(r.body)
+		if r.err != nil || size < 0 {
+			continue
+		}
+		report := replicas.Mark{Index: mark, Checksum: checksum}
+		if v, err := parseVarints(r.body[size:], 1); err == nil { // Before 1.3.0, nodes respond only at the requested mark.
+			report.Index = v[0]
+		}
+		reports[peer.NodeName(r.from.ID)] = report
+	}
+	return reports
+}
+
+// handle takes the index of a mark, the leader's term, and agreedAt. It waits a moment for the mark, and returns the
+// checksum and the index of this node's last one.
+//
+// Before 1.3.0, leaders send only the index, and take any checksum for that of their mark.
+func (c *checksums) handle(ctx context.Context, request []byte) ([]byte, error) {
+	n := c.node
+	v, err := parseVarints(request, 3)
+	isOldLeader := err != nil
+	if isOldLeader {
+		if v, err = parseVarints(request, 1); err != nil {
+			return nil, err
+		}
+	} else {
+		// A node that does not follow this leader may have other entries at the same indexes.
+		if leader, _ := n.leader.Get(); leader.Name == "" || leader.Term != v[1] || n.activeRaft() == nil {
+			return nil, propose.ErrNoLeader
+		}
+		c.agreedAt.Store(int64(v[2]))
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, n.cfg.ElectionTimeout)
+		defer cancel()
+	}
+	_ = n.applier.index.wait(ctx, v[0]) // An earlier mark can be compared too.
+	mark := c.lastMark()
+	if isOldLeader && mark.Index != v[0] {
+		return nil, fmt.Errorf("the table's last mark is at entry %d", mark.Index)
+	}
+	return appendVarints(protowire.AppendFixed64(nil, mark.Checksum), mark.Index), nil
+}
+
+// hasWrite reports whether an entry has a command other than those that an idle cluster and the comparison write.
+func hasWrite(e *command.Entry) bool {
+	return slices.ContainsFunc(e.Commands, func(c *command.Command) bool {
+		switch c.Kind.(type) {
+		case *command.Command_Tick, *command.Command_ChecksumMark, *command.Command_ChecksumVerdict:
+			return false
+		}
+		return true
+	})
+}

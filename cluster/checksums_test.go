@@ -1,0 +1,381 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/lab/memnet"
+	"github.com/onced/onced/lab/tamper"
+)
+
+func keepDefaults(*cluster.Config) {}
+
+// shortLog makes a node need a copy of the table after a short absence; see compactLogs.
+func shortLog(c *cluster.Config) { c.TrailingBytes = 1 }
+
+// compactLogs writes through the leader until the running nodes no longer have their present log.
+func (c *virtualCluster) compactLogs() {
+	c.t.Helper()
+	write := onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []onced.ValueWrite{{Key: "filler", Action: onced.SetValue}}}
+	for range 100 {
+		if _, err := c.nodes[c.leader()].WriteValues(context.Background(), write); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	time.Sleep(time.Second)
+	for _, n := range c.nodes {
+		if n != nil {
+			if err := n.TakeSnapshot(); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+	}
+}
+
+// loseAndRetry makes node i lose a completed key, and retries that key through it. It returns the time of the retry.
+func (c *virtualCluster) loseAndRetry(i int) time.Time {
+	c.t.Helper()
+	write(c.t, c.nodes[c.leader()], "lost")
+	time.Sleep(2500 * time.Millisecond)
+	if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
+		c.t.Fatal(err)
+	}
+	if _, err := c.nodes[i].Reserve(context.Background(), onced.ReserveRequest{ID: id("lost"), Fingerprint: "f"}); err != nil {
+		c.t.Fatal(err)
+	}
+	return time.Now()
+}
+
+// incident returns the finding of node i about tables that differ, or "".
+func (c *virtualCluster) incident(i int) string {
+	for _, f := range c.nodes[i].Findings() {
+		if f.Kind == onced.FindingTablesDiffer {
+			return f.Text
+		}
+	}
+	return ""
+}
+
+// checkIncident verifies that the finding of each running node contains want. "" means that there is none.
+func (c *virtualCluster) checkIncident(want string) {
+	c.t.Helper()
+	for i, n := range c.nodes {
+		if n == nil {
+			continue
+		}
+		if got := c.incident(i); !strings.Contains(got, want) || (got == "") != (want == "") {
+			c.t.Fatalf("%s reports %q, want %q", c.peers[i].ID, got, want)
+		}
+	}
+}
+
+// checkOutvoted waits until node i has stopped at a verdict, and shuts it down.
+func (c *virtualCluster) checkOutvoted(i int) {
+	c.t.Helper()
+	if err := c.waitStopped(i); !errors.Is(err, fsm.ErrDiverged) || !strings.Contains(err.Error(), "#tables-differ") {
+		c.t.Fatalf("%s has stopped with the error %v, want ErrDiverged and its advice", c.peers[i].ID, err)
+	}
+	c.stop(i)
+}
+
+// checkRefusal verifies why each running node refuses a new key. "" means that all accept one.
+func (c *virtualCluster) checkRefusal(want string) {
+	c.t.Helper()
+	for i, n := range c.nodes {
+		if n == nil {
+			continue
+		}
+		_, err := n.Reserve(context.Background(), onced.ReserveRequest{ID: id(fmt.Sprint("new-", i, time.Now().UnixNano())), Fingerprint: "f"})
+		if (err == nil) != (want == "") || (err != nil && onced.AsProblem(err).Refused != want) {
+			c.t.Fatalf("%s: got the error %v, want the refusal %q", c.peers[i].ID, err, want)
+		}
+	}
+}
+
+// TestWrongNodeIsOutvoted writes a key every 10 ms while one node lacks a row. A wrong leader acknowledges completions that
+// its followers reject, so only the time until the verdict limits the damage.
+func TestWrongNodeIsOutvoted(t *testing.T) {
+	for _, role := range []string{"leader", "follower"} {
+		t.Run(role, func(t *testing.T) {
+			inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+				leader := c.leader()
+				wrong := map[string]int{"leader": leader, "follower": c.follower()}[role]
+				damaged := c.loseAndRetry(wrong)
+				var acknowledged []string
+				for i := 0; c.nodes[wrong].Err() == nil && i < 1000; i++ {
+					key := fmt.Sprint("k", i)
+					reserved, err := c.nodes[leader].Reserve(context.Background(), onced.ReserveRequest{ID: id(key), Fingerprint: "f"})
+					if err == nil {
+						_, err = c.nodes[leader].Complete(context.Background(), onced.CompleteRequest{ID: id(key), Token: reserved.Record.Token, Response: response(key)})
+					}
+					if err == nil {
+						acknowledged = append(acknowledged, key)
+					}
+					time.Sleep(10 * time.Millisecond)
+				}
+				stopped := time.Now()
+				if took := stopped.Sub(damaged); took > 1100*time.Millisecond {
+					t.Errorf("the node has run for another %v", took)
+				}
+				c.checkOutvoted(wrong)
+				intact := c.leader()
+				spoiled := slices.DeleteFunc(acknowledged, func(key string) bool {
+					record, err := c.nodes[intact].Get(context.Background(), onced.GetRequest{ID: id(key)})
+					return err == nil && record.State == onced.StateCompleted
+				})
+				if (len(spoiled) > 0) != (role == "leader") || len(spoiled) > 110 {
+					t.Errorf("%d acknowledged keys are not completed", len(spoiled))
+				}
+				c.checkIncident("the majority outvoted " + c.peers[wrong].ID + ";")
+				c.checkRefusal("")
+				period := regexp.MustCompile(`from (\S+) to (\S+) are`).FindStringSubmatch(c.incident(intact))
+				from, _ := time.Parse(time.RFC3339, period[1])
+				to, _ := time.Parse(time.RFC3339, period[2])
+				if from.After(damaged) || to.Before(stopped.Add(-20*time.Millisecond)) || to.Sub(from) > 6*time.Second {
+					t.Errorf("got the period %q for damage from %v to %v", period[0], damaged.UTC(), stopped.UTC())
+				}
+			})
+		})
+	}
+}
+
+// TestIncidentLastsUntilCleared restarts the outvoted node, and then all nodes.
+func TestIncidentLastsUntilCleared(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		wrong := c.leader()
+		c.loseAndRetry(wrong)
+		c.checkOutvoted(wrong)
+		c.start(wrong)
+		c.checkOutvoted(wrong) // Its shutdown has flushed the damage.
+		want := c.incident(c.leader())
+		c.stopAll()
+		intact := []int{(wrong + 1) % 3, (wrong + 2) % 3}
+		for _, i := range intact {
+			c.start(i)
+		}
+		c.waitReady()
+		time.Sleep(time.Minute)
+		c.checkIncident("outvoted")
+		c.checkIncident(want)
+		if page, err := c.nodes[c.leader()].Export(context.Background(), "dg"); err != nil || len(page.Items) > 0 { // the values
+			t.Errorf("the export has %+v, %v; want no incident", page.Items, err)
+		}
+
+		cleared, err := c.nodes[intact[0]].ClearIncident(context.Background())
+		if err != nil || cleared == "" || !strings.HasPrefix(want, cleared) {
+			t.Fatalf("cleared %q, %v; want the beginning of %q", cleared, err, want)
+		}
+		time.Sleep(time.Minute)
+		c.checkIncident("")
+		if cleared, err := c.nodes[intact[1]].ClearIncident(context.Background()); cleared != "" || err != nil {
+			t.Errorf("cleared %q, %v again", cleared, err)
+		}
+	})
+}
+
+// splitWithoutThird stops a follower, and makes the leader differ from the other one.
+func (c *virtualCluster) splitWithoutThird() (leader, follower, third int) {
+	c.t.Helper()
+	leader = c.leader()
+	follower, third = (leader+1)%3, (leader+2)%3
+	write(c.t, c.nodes[leader], "earlier")
+	time.Sleep(2 * time.Second)
+	c.stop(third)
+	c.loseAndRetry(leader)
+	time.Sleep(1100 * time.Millisecond)
+	c.checkIncident("start each node that is down")
+	c.checkRefusal(intake.TablesDiffer)
+	return leader, follower, third
+}
+
+func TestThirdNodeDecides(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		leader, follower, third := c.splitWithoutThird()
+		c.checkReserve(follower, "earlier", "replayed")
+		if _, err := c.nodes[leader].ClearIncident(context.Background()); codeOf(err) != onced.CodeInvalidRequest {
+			t.Errorf("clearing an undecided incident: got the error %v", err)
+		}
+		c.stopAll()
+		c.start(leader)
+		c.start(follower)
+		c.waitReady()
+		c.checkRefusal(intake.TablesDiffer) // before the new leader's first comparison
+		time.Sleep(time.Minute)
+		c.checkRefusal(intake.TablesDiffer)
+
+		c.start(third)
+		c.checkOutvoted(leader)
+		c.leader()
+		c.waitReady()
+		c.checkIncident("outvoted " + c.peers[leader].ID + ";")
+		c.checkRefusal("")
+	})
+}
+
+// TestCopyDoesNotDecide has the third node return after the others have deleted the log that it needs. A copy of the
+// leader's table would outvote the intact follower.
+func TestCopyDoesNotDecide(t *testing.T) {
+	inVirtualTime(t, shortLog, func(c *virtualCluster) {
+		leader, follower, third := c.splitWithoutThird()
+		c.compactLogs()
+		c.start(third)
+		time.Sleep(time.Minute)
+		if err := errors.Join(c.nodes[leader].Err(), c.nodes[follower].Err()); err != nil || c.nodes[third].Ready() == nil {
+			t.Fatalf("got the error %v, and the third node has the state %v", err, c.nodes[third].Ready())
+		}
+		c.stop(third)
+		c.checkRefusal(intake.TablesDiffer)
+
+		for _, i := range []int{third, leader} { // The operator chooses the follower.
+			if err := c.nodes[follower].RemoveMember(context.Background(), c.peers[i].ID, false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.waitStopped(leader)
+		c.stop(leader)
+		c.leader()
+		time.Sleep(2 * time.Second)
+		c.checkIncident("tables differed;")
+		c.checkRefusal("")
+		c.checkReserve(follower, "lost", "replayed")
+	})
+}
+
+// TestOutvotedNodeKeepsItsTable outvotes the only intact node, which is then restarted until it gets a copy of the others.
+func TestOutvotedNodeKeepsItsTable(t *testing.T) {
+	inVirtualTime(t, shortLog, func(c *virtualCluster) {
+		leader := c.leader()
+		copied, intact := (leader+1)%3, (leader+2)%3
+		write(t, c.nodes[leader], "lost")
+		c.waitEqualTables()
+		for _, i := range []int{leader, copied} {
+			if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.checkReserve(leader, "lost", "")
+		c.checkOutvoted(intact)
+		c.compactLogs()
+		c.start(intact)
+		c.waitReady()
+		kept, _ := filepath.Glob(filepath.Join(c.dirs[intact], "kept-*.backup"))
+		if len(kept) != 1 {
+			entries, _ := os.ReadDir(c.dirs[intact])
+			t.Errorf("the data directory has %v, want one kept table", entries)
+		}
+	})
+}
+
+// TestSlowFollowerIsCompared delays a wrong follower's table by more than the time between two marks.
+func TestSlowFollowerIsCompared(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		leader, slow := c.leader(), c.follower()
+		write(t, c.nodes[leader], "lost")
+		time.Sleep(2 * time.Second)
+		if err := tamper.LoseRow(c.nodes[slow], id("lost")); err != nil {
+			t.Fatal(err)
+		}
+		c.nodes[slow].DelayTable(5 * time.Second)
+		retry := onced.ReserveRequest{ID: id("lost"), Fingerprint: "other"} // A replay would not use the log.
+		if _, err := c.nodes[leader].Reserve(context.Background(), retry); err == nil {
+			t.Fatal("the leader has granted the key again")
+		}
+		for i := 0; c.nodes[slow].Err() == nil && i < 300; i++ {
+			write(t, c.nodes[leader], fmt.Sprint("k", i)) // It fails if new keys are refused.
+			time.Sleep(100 * time.Millisecond)
+		}
+		if c.nodes[slow].Err() == nil {
+			t.Fatal("the follower is still running under load")
+		}
+		c.checkOutvoted(slow)
+		c.checkIncident("outvoted " + c.peers[slow].ID + ";")
+	})
+}
+
+// TestSilenceIsNoDifference writes while a follower hangs, while it is stopped, and while leaders change.
+func TestSilenceIsNoDifference(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		keys := 0
+		load := func() {
+			for range 10 {
+				keys++
+				write(t, c.nodes[c.leader()], fmt.Sprint("k", keys))
+				time.Sleep(400 * time.Millisecond)
+			}
+			c.checkIncident("")
+		}
+		silent := c.follower()
+		c.net.SetFault(c.peers[c.leader()].ID, c.peers[silent].ID, memnet.Fault{LoseRequests: true})
+		load()
+		c.net.Heal()
+		c.stop(silent)
+		load()
+		c.start(silent)
+		load()
+		c.changeLeader()
+		load()
+	})
+}
+
+func TestIdleClusterComparesNothing(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		leader := c.nodes[c.leader()]
+		lastMark := func() uint64 {
+			_, meta := leader.TableMeta()
+			return meta.MarkIndex
+		}
+		time.Sleep(3 * time.Second)
+		calls := c.nodes[c.follower()].CountChecksumCalls()
+		idle := lastMark()
+		time.Sleep(2 * time.Minute)
+		if lastMark() != idle || calls.Load() != 0 {
+			t.Errorf("the last mark has moved from entry %d to %d, and a follower has had %d calls", idle, lastMark(), calls.Load())
+		}
+		write(t, leader, "k")
+		time.Sleep(10 * time.Second)
+		if lastMark() == idle || calls.Load() != 1 {
+			t.Errorf("after a write, the last mark is at entry %d, and a follower has had %d calls, want 1", lastMark(), calls.Load())
+		}
+	})
+}
+
+// TestChecksumForOlderLeader sends the request of 1.2.0, which takes any checksum for that of its mark.
+func TestChecksumForOlderLeader(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		time.Sleep(3 * time.Second)
+		follower := c.nodes[c.follower()]
+		_, meta := follower.TableMeta()
+		if got, err := follower.ChecksumForOlderLeader(meta.MarkIndex); got != meta.MarkHistory || err != nil {
+			t.Errorf("got %x, %v; want %x", got, err, meta.MarkHistory)
+		}
+		if got, err := follower.ChecksumForOlderLeader(meta.MarkIndex - 1); err == nil {
+			t.Errorf("got %x for another mark", got)
+		}
+	})
+}
+
+// TestOlderFollowersAreCompared makes both followers respond as 1.2.0 does.
+func TestOlderFollowersAreCompared(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		leader := c.leader()
+		c.nodes[(leader+1)%3].RespondLikeOlderRelease()
+		c.nodes[(leader+2)%3].RespondLikeOlderRelease()
+		write(t, c.nodes[leader], "k")
+		time.Sleep(3 * time.Second)
+		c.checkIncident("")
+		c.loseAndRetry(leader)
+		c.checkOutvoted(leader)
+	})
+}

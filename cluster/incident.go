@@ -1,0 +1,60 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/internal/replicas"
+)
+
+// errUndecided is why a leader sends no snapshot during an undecided incident. The receiver would vote for the leader's
+// table without having applied the log itself, and its own table may be the only intact one.
+var errUndecided = errors.New("no node gets a copy of the table while tables differ without a majority; see " + replicas.Guide)
+
+// loadIncident reads the incident from the table, and reports it.
+func (n *Node) loadIncident() {
+	id := replicas.IncidentID
+	read, err := n.table.ReadValues(onced.ReadValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Keys: []string{string(id.Key)}})
+	if err != nil {
+		n.log.Warn("reading the incident", "error", err)
+		return
+	}
+	var incident *replicas.Incident
+	if value := read.Values[0]; value != nil {
+		incident = new(replicas.Incident)
+		_ = json.Unmarshal(value.Data, incident) // An incident whose details were erased is still one.
+	}
+	n.incident.Store(incident)
+	n.findings.Set(onced.FindingTablesDiffer, incident.Finding())
+}
+
+// writeIncident replaces the incident on all nodes. nil clears it.
+func (n *Node) writeIncident(ctx context.Context, incident *replicas.Incident) error {
+	id := replicas.IncidentID
+	write := onced.ValueWrite{Key: string(id.Key), Action: onced.DeleteValue}
+	if incident != nil {
+		write.Action = onced.SetValue
+		write.Data, _ = json.Marshal(incident) // It cannot fail.
+	}
+	_, err := n.WriteValues(ctx, onced.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []onced.ValueWrite{write}})
+	return err
+}
+
+// ClearIncident ends the finding onced.FindingTablesDiffer on all nodes, and describes the incident. It returns "" if there was none,
+// and a problem while the tables differ without a majority.
+func (n *Node) ClearIncident(ctx context.Context) (string, error) {
+	if _, err := n.waitForLeaderIndex(ctx); err != nil {
+		return "", keys.Unavailable(err)
+	}
+	incident := n.incident.Load()
+	switch {
+	case incident == nil:
+		return "", nil
+	case incident.Undecided:
+		return "", onced.Problemf(onced.CodeInvalidRequest, "the incident cannot be cleared yet: %s", incident.Finding())
+	}
+	return incident.String(), n.writeIncident(ctx, nil)
+}

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/replicas"
+)
+
+type compareCommand struct {
+	cli.ClusterFlags
+}
+
+// Run compares one range after the other. It prints each difference at once, because there can be millions.
+func (c *compareCommand) Run(a *cli.App) error {
+	bar := progress.New(a.Stderr)
+	bar.Begin("compare", "keys")
+	var page replicas.Page
+	var cursor string
+	var compared, differences int
+	// Another node continues at the same cursor.
+	err := c.TryNodes(a, func(n cli.NodeAPI) error {
+		for {
+			page = replicas.Page{}
+			if err := n.CallWithin(a.Ctx, cli.WriteTimeout, http.MethodGet, "/v1/cluster/comparison?cursor="+cursor, nil, &page); err != nil {
+				return err
+			}
+			if len(page.Differences) > 0 {
+				bar.Finish()
+			}
+			for _, d := range page.Differences {
+				c.print(a, d)
+			}
+			compared += page.Compared
+			differences += len(page.Differences)
+			if cursor = page.NextCursor; cursor == "" {
+				return nil
+			}
+			bar.Step(compared, max(page.Total, compared+1))
+		}
+	})
+	bar.Finish()
+	if cli.HasStatus(err, http.StatusNotFound) {
+		return fmt.Errorf("comparing needs onced 1.3.0 or later on the nodes: %w", err)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.Stderr, "Compared %s keys on %s. Keys that differ: %s.\n",
+		progress.Thousands(compared), strings.Join(page.Nodes, ", "), progress.Thousands(differences))
+	if len(page.LeftOut) > 0 {
+		fmt.Fprintf(a.Stderr, "Not compared in full: %s. Such a node is down, far behind, or older than 1.3.0.\n", strings.Join(page.LeftOut, ", "))
+	}
+	switch {
+	case differences > 0:
+		return fmt.Errorf("the tables differ, and the majority can be wrong: replace no node before you have read %s", replicas.Guide)
+	case len(page.LeftOut) > 0:
+		return cli.ExitCode(cli.ExitDegraded)
+	}
+	return nil
+}
+
+func (c *compareCommand) print(a *cli.App, d replicas.Difference) {
+	if c.JSON() {
+		_ = json.NewEncoder(a.Stdout).Encode(d) // The exit code reports the difference anyway.
+		return
+	}
+	fmt.Fprintf(a.Stdout, "tenant %q, scope %q, key %q\n", d.Tenant, d.Scope, d.Key)
+	for _, node := range slices.Sorted(maps.Keys(d.Holds)) {
+		fmt.Fprintf(a.Stdout, "  %s: %s\n", node, d.Holds[node])
+	}
+}
+
+type incidentCommand struct {
+	Clear incidentClear `cmd:"" help:"End the alert about tables that differed, after you have checked the keys in doubt."`
+}
+
+type incidentClear struct {
+	cli.ClusterFlags
+}
+
+// Run clears the incident, and prints it a last time.
+func (c *incidentClear) Run(a *cli.App) error {
+	var response struct {
+		Cleared string `json:"cleared"`
+	}
+	err := c.TryNodes(a, func(n cli.NodeAPI) error {
+		return n.Call(a.Ctx, http.MethodDelete, "/v1/cluster/incident", nil, &response)
+	})
+	switch {
+	case err != nil:
+		return err
+	case c.JSON():
+		return json.NewEncoder(a.Stdout).Encode(response)
+	case response.Cleared == "":
+		fmt.Fprintln(a.Stdout, "The cluster has no incident.")
+	default:
+		fmt.Fprintf(a.Stdout, "Cleared: %s.\n", response.Cleared)
+	}
+	return nil
+}
