@@ -450,6 +450,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'onced_finding{instance="n1", kind="lost_entries"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="tables_differ"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="copied_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="disks_full"}', values: 0x9 1x9}
@@ -478,6 +479,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: n1, kind: copied_node}
             exp_annotations: {summary: "n1 reports two processes with one identity."}
+      - {alertname: OncedTablesDiffer, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedTablesDiffer
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: tables_differ}
+            exp_annotations: {summary: "n1 reports that the nodes' tables have differed."}
       - {alertname: OncedDisksFull, eval_time: 9m, exp_alerts: []}
       - alertname: OncedDisksFull
         eval_time: 10m

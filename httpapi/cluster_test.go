@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/replicas"
 )
 
 // admin is an Admin with fixed results. It stores the last call.
@@ -29,6 +30,17 @@ func (a *admin) Diagnose(context.Context) onced.Diagnosis {
 		NodeID: "n1", Disk: onced.DiskDiagnosis{Error: "full"}, Peers: []onced.PeerProbe{{ID: "n2", Error: "refused"}},
 		Certificates: []onced.Certificate{{IssuedAt: at, ExpiresAt: at}}, Settings: map[string]string{"request_timeout": "10s"},
 	}}}
+}
+
+func (a *admin) CompareTables(_ context.Context, cursor string) (replicas.Page, error) {
+	a.asked = "compare " + cursor
+	lost := replicas.Difference{Tenant: "t", Key: "k", Holds: map[string]string{"n1": "missing", "n2": "completed 0a1b2c3d"}}
+	return replicas.Page{Nodes: []string{"n1", "n2"}, LeftOut: []string{"n3"}, Differences: []replicas.Difference{lost}, NextCursor: "c"}, a.err
+}
+
+func (a *admin) ClearIncident(context.Context) (string, error) {
+	a.asked = "clear"
+	return "the tables differed", a.err
 }
 
 func (a *admin) AddMember(_ context.Context, id, addr string) (onced.Member, error) {

@@ -912,6 +912,62 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/cluster/comparison:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    get:
+      operationId: compare
+      tags: [admin]
+      summary: Compare what the members store in one short range of keys.
+      parameters:
+        - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
+      responses:
+        '200':
+          description: The keys that differ.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [nodes, left_out, compared, total, differences]
+                properties:
+                  nodes: {type: array, items: {type: string}}
+                  left_out: {type: array, items: {type: string}, description: The members that have failed to respond on any page so far.}
+                  compared: {type: integer, format: int64, description: The keys in this range.}
+                  total: {type: integer, format: int64, description: About how many keys a table has.}
+                  differences:
+                    type: array
+                    items:
+                      type: object
+                      required: [tenant, scope, key, holds]
+                      properties:
+                        tenant: {type: string}
+                        scope: {type: string}
+                        key: {type: string}
+                        holds: {type: object, additionalProperties: {type: string}, description: 'By node: a state and a checksum, or `missing`.'}
+                  next_cursor: {type: string, description: Absent on the last page.}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/cluster/incident:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    delete:
+      operationId: incidentClear
+      tags: [admin]
+      summary: Clear the incident about tables that differed.
+      responses:
+        '200':
+          description: The cluster has no incident now.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [cleared]
+                properties:
+                  cleared: {type: string, description: 'The incident, or empty if there was none.'}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/events:
     parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
@@ -1289,7 +1345,7 @@ components:
         code: {$ref: '#/components/schemas/Code', description: Identifies the error for programs.}
         retry: {type: string, x-extensible-enum: [fix, same_key, stop], description: 'The retry advice: `fix` the request, send it again with the `same_key`, or `stop`.'}
         retry_after: {type: integer, format: int64, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The `Retry-After` header has the same value.'}
-        refused: {type: string, x-extensible-enum: [overload, disk, no_leader], description: 'Why the node turned a new key away. This request has changed nothing.'}
+        refused: {type: string, x-extensible-enum: [overload, disk, no_leader, tables_differ], description: 'Why the node turned a new key away. This request has changed nothing.'}
         record: {$ref: '#/components/schemas/Record', description: 'The record that caused the error, without its response. A gateway never shows it to clients.'}
         cluster: {$ref: '#/components/schemas/ProblemCluster'}
     ProblemCluster:

@@ -46,6 +46,8 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"member_add", "POST", "/v1/cluster/members", `{"id":"n4","address":"h:1"}`, "admin"},
 	{"member_remove", "DELETE", "/v1/cluster/members/n4", "", "admin"},
 	{"diagnosis", "GET", "/v1/cluster/diagnosis", "", "admin"},
+	{"compare", "GET", "/v1/cluster/comparison", "", "operator"},
+	{"incident_clear", "DELETE", "/v1/cluster/incident", "", "operator"},
 	{"profile", "GET", "/debug/pprof/goroutine", "", "admin"},
 	{"backup", "GET", "/v1/backup", "", "backup"},
 	{"token_list", "GET", "/v1/tokens", "", "admin"},

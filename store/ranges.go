@@ -68,7 +68,7 @@ func readContent(from source, key, stored []byte, now int64) (state string, cont
 		if row.Phase == fsm.PhaseFree {
 			return "stored", row.Append(nil)
 		}
-		return string(row.StateAt(now)), row.Append(nil)
+		return row.StateAt(now).String(), row.Append(nil)
 	}
 	return "unreadable", nil
 }

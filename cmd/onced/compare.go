@@ -17,6 +17,11 @@ type compareCommand struct {
 	cli.ClusterFlags
 }
 
+// Help returns the details for --help.
+func (*compareCommand) Help() string {
+	return "The exit code is 1 if keys differ, and 3 if a node is left out. With --output json, each key is one line. See " + replicas.Guide + "."
+}
+
 // Run compares one range after the other. It prints each difference at once, because there can be millions.
 func (c *compareCommand) Run(a *cli.App) error {
 	bar := progress.New(a.Stderr)
@@ -28,8 +33,9 @@ func (c *compareCommand) Run(a *cli.App) error {
 	err := c.TryNodes(a, func(n cli.NodeAPI) error {
 		for {
 			page = replicas.Page{}
-			if err := n.CallWithin(a.Ctx, cli.WriteTimeout, http.MethodGet, "/v1/cluster/comparison?cursor="+cursor, nil, &page); err != nil {
-				return err
+			err := n.CallWithin(a.Ctx, cli.WriteTimeout, http.MethodGet, "/v1/cluster/comparison?cursor="+cursor, nil, &page)
+			if err != nil {
+				return skipOlderNode(n, err)
 			}
 			if len(page.Differences) > 0 {
 				bar.Finish()
@@ -46,9 +52,6 @@ func (c *compareCommand) Run(a *cli.App) error {
 		}
 	})
 	bar.Finish()
-	if cli.HasStatus(err, http.StatusNotFound) {
-		return fmt.Errorf("comparing needs onced 1.3.0 or later on the nodes: %w", err)
-	}
 	if err != nil {
 		return err
 	}
@@ -64,6 +67,14 @@ func (c *compareCommand) Run(a *cli.App) error {
 		return cli.ExitCode(cli.ExitDegraded)
 	}
 	return nil
+}
+
+// skipOlderNode lets TryNodes continue if a node does not know the endpoint.
+func skipOlderNode(n cli.NodeAPI, err error) error {
+	if cli.HasStatus(err, http.StatusNotFound) {
+		return fmt.Errorf("%s is not a node of onced 1.3.0 or later", n.URL)
+	}
+	return err
 }
 
 func (c *compareCommand) print(a *cli.App, d replicas.Difference) {
@@ -91,7 +102,7 @@ func (c *incidentClear) Run(a *cli.App) error {
 		Cleared string `json:"cleared"`
 	}
 	err := c.TryNodes(a, func(n cli.NodeAPI) error {
-		return n.Call(a.Ctx, http.MethodDelete, "/v1/cluster/incident", nil, &response)
+		return skipOlderNode(n, n.Call(a.Ctx, http.MethodDelete, "/v1/cluster/incident", nil, &response))
 	})
 	switch {
 	case err != nil:

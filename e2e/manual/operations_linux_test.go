@@ -33,6 +33,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.upgrade()
 	g.changeMembers()
 	g.bringBackKeys()
+	g.distrustTable()
 	g.restore()
 	g.recover()
 	g.moveNode()
@@ -166,7 +167,7 @@ func (g *guide) upgrade() {
 func (g *guide) changeMembers() {
 	rig.WaitReady(g.t, g.serve(4, serveNode).API)
 	g.run(1, "onced members list", "n4")
-	g.run(1, "onced members remove --reason", "n4")
+	g.run(1, "onced members remove --reason 'no longer", "n4")
 	if code := g.nodes[4].Exit(g.t); code != rig.ExitRefused {
 		g.t.Errorf("the removed node has the exit code %d", code)
 	}
@@ -177,6 +178,19 @@ func (g *guide) changeMembers() {
 	g.run(1, "onced members remove n3", "n3") // The tests of package cluster wait for the whole minute.
 	rig.WaitReady(g.t, g.serve(3, serveNode+" --replace n3").API)
 	g.run(1, "onced status", "healthy")
+}
+
+// distrustTable replaces a node as if its table differed. The tests of e2e/cluster damage one.
+func (g *guide) distrustTable() {
+	g.run(1, "onced compare", "on n1, n2, n3. Keys that differ: 0")
+	g.run(1, "onced keys get --stale", "completed", "--stale", "--stale --tenant acme --nodes "+g.nodes[2].API+" order-42")
+	g.run(1, "onced members remove --reason 'its table", "n2")
+	g.nodes[2].Exit(g.t)
+	if dir := g.on(2, "/var/lib/onced"); os.Rename(dir, dir+".distrusted") != nil {
+		g.t.Fatalf("cannot move %s aside", dir)
+	}
+	rig.WaitReady(g.t, g.serve(2, serveNode, "--replace", "n2").API)
+	g.run(1, "onced incident clear", "no incident")
 }
 
 func (g *guide) restore() {

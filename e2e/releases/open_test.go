@@ -131,6 +131,15 @@ func (o *opened) check() {
 	if o.release.since(level10) {
 		o.checkOperations()
 	}
+	o.checkNoDifference()
+}
+
+// checkNoDifference compares what the nodes store, and verifies that their own comparisons have found nothing.
+func (o *opened) checkNoDifference() {
+	o.operate("compare") // It fails if a key differs, or if a node is left out.
+	if out := o.operate("incident", "clear"); !strings.Contains(out, "no incident") {
+		o.Errorf("the cluster had an incident: %s", out)
+	}
 }
 
 // checkChecksums compares the tables of a cluster. The release has written most of n1, but the current code has written the

@@ -100,6 +100,8 @@ func upgrade(t *testing.T, r release) {
 		within(func(ctx context.Context) error { return cluster.WaitReady(ctx, n) })
 		m.step(n.Name + " is upgraded")
 	}
+	_, err = run(".", next, "compare", "--nodes", m.nodes) // under load
+	must(t, err)
 	_, addr = m.startGateway(next)
 	if r.since(level10) {
 		root, err := filepath.Abs("../..")
@@ -128,6 +130,11 @@ func upgrade(t *testing.T, r release) {
 		}
 		return err
 	})
+	for _, n := range cluster.Nodes { // The leaders of all releases log this.
+		if log, err := os.ReadFile(n.Log); err != nil || strings.Contains(string(log), "tables differ") {
+			t.Errorf("%s has reported tables that differ, or has no log: %v", n.Name, err)
+		}
+	}
 }
 
 // market is a payment provider that counts its charges, and the shops that use it.

@@ -66,6 +66,14 @@ groups:
           description: |-
             Retries of the lost keys run again, except on routes with a lookup. Keep the data directory of the node that
             reports the loss, and [bring the keys back](docs/backup.md#bring-back-lost-keys).
+      - alert: OncedTablesDiffer
+        expr: onced_finding{kind="tables_differ"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports that the nodes' tables have differed."
+          description: |-
+            `onced status` names the period in doubt. Start any node that is down, keep all data directories, and
+            [find the intact table](docs/backup.md#tables-differ).
       - alert: OncedNodeCopied
         expr: onced_finding{kind="copied_node"} == 1
         for: 1m
