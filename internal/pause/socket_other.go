@@ -1,0 +1,5 @@
+//go:build !linux && !darwin
+
+package pause
+
+func hasEnded(int) bool { return false }
