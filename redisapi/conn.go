@@ -15,12 +15,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/pause"
 )
 
 // maxReplyBytes is the size from which replies are sent before the batch is finished.
 const maxReplyBytes = 64 << 10
 
-// conn serves one client. Only interrupt and Close are called from other goroutines.
+// conn serves one client. Only interrupt, isGone, and Close are called from other goroutines.
 type conn struct {
 	net.Conn
 	server *Server
@@ -28,6 +29,9 @@ type conn struct {
 	parser parser
 	out    replies
 	err    error // why the connection ends
+
+	readAt time.Time // when the current input was read
+	muted  bool      // the client is gone and gets no more replies, but its remaining commands run
 
 	interrupted atomic.Bool
 	limited     int // the command that has a time limit; see parser.unfinished
@@ -65,7 +69,7 @@ type (
 )
 
 func newConn(s *Server, accepted net.Conn) *conn {
-	c := &conn{Conn: accepted, server: s, id: s.ids.Add(1), database: "0"}
+	c := &conn{Conn: accepted, server: s, id: s.ids.Add(1), database: "0", readAt: time.Now()}
 	if !s.AuthRequired {
 		c.tenant = DefaultUser
 	}
@@ -161,8 +165,17 @@ func (c *conn) Read(p []byte) (int, error) {
 	if c.interrupted.Load() { // Otherwise, interrupt may have come before limitTime.
 		return 0, net.ErrClosed
 	}
-	return c.Conn.Read(p)
+	// The rest of the input of a client that is gone is as old as its last commands, however long those have taken.
+	gone := c.isGone(c.readAt)
+	n, err := c.Conn.Read(p)
+	if !gone {
+		c.readAt = time.Now()
+	}
+	return n, err
 }
+
+// isGone reports whether the client has hung up, and input that was read at the given time may have waited during a pause.
+func (c *conn) isGone(readAt time.Time) bool { return c.server.paused(readAt) && pause.HungUp(c.Conn) }
 
 // limitTime sets a time limit if the client has not authenticated, or is in the middle of a command or a transaction.
 func (c *conn) limitTime() {
@@ -188,12 +201,18 @@ func (c *conn) limitTime() {
 
 // send sends the replies.
 func (c *conn) send() {
+	if c.muted {
+		c.out.buf = nil
+	}
 	if len(c.out.buf) == 0 {
 		return
 	}
 	c.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if _, err := c.Write(c.out.buf); err != nil {
-		c.end(err)
+		c.muted = c.isGone(c.readAt) // Its input can still contain results.
+		if !c.muted {
+			c.end(err)
+		}
 	}
 	if c.out.buf = c.out.buf[:0]; cap(c.out.buf) > maxReplyBytes {
 		c.out.buf = nil

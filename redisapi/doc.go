@@ -15,4 +15,6 @@
 //
 // Clients resend a command after some errors. So the server returns an error only if the command is known to have
 // had no effect. If the outcome is unknown, it closes the connection without a reply.
+//
+// After a pause of the process, the commands of a client that has hung up remove no keys (write.go).
 package redisapi

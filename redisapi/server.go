@@ -14,14 +14,16 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/pause"
 	"github.com/onced/onced/metrics"
 )
 
 const (
-	maxConnections = 10_000
-	readTimeout    = 30 * time.Second // for the rest of a command, and for authentication
-	writeTimeout   = 30 * time.Second // for a client to accept its replies
-	lingerTime     = 500 * time.Millisecond
+	maxConnections   = 10_000
+	readTimeout      = 30 * time.Second // for the rest of a command, and for authentication
+	writeTimeout     = 30 * time.Second // for a client to accept its replies
+	abandonedTimeout = 10 * time.Second // for the writes of a client that is gone
+	lingerTime       = 500 * time.Millisecond
 
 	defaultMaxValueBytes = 1 << 20
 )
@@ -64,6 +66,7 @@ type Server struct {
 	maxBatchReads int             // the number of values that one request can read, whatever their size
 	ctx           context.Context // ends when Shutdown stops waiting
 	cancel        context.CancelFunc
+	paused        pause.Detector
 	audit         *audit.Log
 	refusals      refusals
 	markers       marker.List
@@ -99,6 +102,7 @@ func NewServer(c Config) *Server {
 		}
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.paused = pause.Detect(s.ctx)
 	return s
 }
 

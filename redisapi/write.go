@@ -1,18 +1,21 @@
 package redisapi
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/pause"
 )
 
 // writeValues executes the writes of the batch. If the node refuses new keys, it takes their locks out, and executes the rest.
 // Many requests can share a connection, and one whose result is not stored would run again.
 func (c *conn) writeValues() ([]onced.ValueResult, error) {
 	r := onced.WriteValuesRequest{Tenant: c.tenant, Scope: c.database, Writes: c.writes, MaxKeys: c.server.MaxKeys}
-	results, err := c.server.Values.WriteValues(c.server.ctx, r)
+	results, err := c.submit(r)
 	refused, ok := errors.AsType[intake.RefusedLocks](err)
 	if !ok {
 		return results, err
@@ -28,4 +31,65 @@ func (c *conn) writeValues() ([]onced.ValueResult, error) {
 		return nil, err
 	}
 	return c.writeValues()
+}
+
+// submit executes writes, and leaves them to submitAbandoned if the client is gone after a pause.
+func (c *conn) submit(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+	ctx, readAt := c.server.ctx, c.readAt
+	if slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool { return safeguard(w) != 0 }) {
+		if c.isGone(readAt) {
+			return c.submitAbandoned(r)
+		}
+		// If a pause interrupts the call, the node must not repeat it with the next leader.
+		var cancel func()
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		pause.Poll(ctx, func() {
+			if c.isGone(readAt) {
+				cancel()
+			}
+		})
+	}
+	results, err := c.server.Values.WriteValues(ctx, r)
+	if err != nil && c.isGone(readAt) {
+		return c.submitAbandoned(r)
+	}
+	return results, err
+}
+
+// submitAbandoned executes writes so that they remove no key, because a retry may have stored its result meanwhile.
+//
+// The other writes can be results, and the client cannot resend them. A leader that was paused fails them until it has found
+// its successor, so they are repeated, even if their outcome is unknown.
+func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+	if !c.muted {
+		c.server.Logger.Warn("ignoring any deletes of a Redis client that hung up during a pause")
+	}
+	c.muted = true // A client that has only half-closed the connection would read that its keys are deleted.
+	for i, w := range r.Writes {
+		r.Writes[i].If |= safeguard(w)
+	}
+	ctx, cancel := context.WithTimeout(c.server.ctx, abandonedTimeout)
+	defer cancel()
+	for {
+		results, err := c.server.Values.WriteValues(ctx, r)
+		if err == nil || ctx.Err() != nil || onced.AsProblem(err).Refused != "" {
+			return results, err
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// safeguard returns the condition that keeps a write from removing a value or shortening its life, or 0 if it needs none.
+func safeguard(w onced.ValueWrite) onced.ValueConditions {
+	expired := w.Expiry.At != 0 && w.Expiry.At.Time().Before(time.Now())
+	switch {
+	case w.If&(onced.IfEqual|onced.IfEqualOrAbsent) != 0: // The compared value is the caller's token.
+		return 0
+	case w.Action == onced.DeleteValue, expired:
+		return onced.IfAbsent
+	case w.Action == onced.SetExpiry && w.Expiry.AfterMs != 0:
+		return onced.IfLater
+	}
+	return 0
 }
