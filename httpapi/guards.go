@@ -14,7 +14,7 @@ func (c *call) allow() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := c.context(0, true)
+	ctx, cancel := c.operatorContext(r.Token == 0)
 	defer cancel()
 	r.Who = c.caller.Name
 	record, err := c.Guards.Allow(ctx, r)

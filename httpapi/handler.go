@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/pause"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/internal/wire"
@@ -34,12 +35,13 @@ type methods map[string]endpoint
 // call is a request that is being processed.
 type call struct {
 	*api
-	w      http.ResponseWriter
-	r      *http.Request
-	info   *requestInfo
-	caller Caller
-	id     onced.ID // without a key, unless the endpoint is keyed
-	params params
+	w       http.ResponseWriter
+	r       *http.Request
+	info    *requestInfo
+	caller  Caller
+	id      onced.ID // without a key, unless the endpoint is keyed
+	params  params
+	arrived time.Time
 }
 
 // route returns the handler for a path.
@@ -54,7 +56,7 @@ func (a *api) route(m methods) http.Handler {
 			methodNotAllowed(w, r, slices.Collect(maps.Keys(m)))
 			return
 		}
-		c := &call{api: a, w: w, r: r, info: infoOf(w)}
+		c := &call{api: a, w: w, r: r, info: infoOf(w), arrived: time.Now()}
 		c.info.call = e.name
 		if a.Tracer != nil && e.traced() {
 			c.info.trace = a.Tracer.Start(r.Header)
@@ -118,6 +120,21 @@ func (c *call) context(wait time.Duration, detached bool) (context.Context, cont
 		ctx = context.WithoutCancel(ctx)
 	}
 	return context.WithTimeout(ctx, c.RequestTimeout+wait)
+}
+
+// operatorContext returns the context for an operator's change, which continues when the client disconnects. unfenced means
+// that the change removes or releases a key without a token. After a pause, such a change ends with its client, because the
+// key may belong to a later attempt by now.
+func (c *call) operatorContext(unfenced bool) (context.Context, context.CancelFunc) {
+	ctx, cancel := c.context(0, true)
+	if paused, ok := ctx.Value(pauseKey{}).(pause.Detector); ok && unfenced {
+		context.AfterFunc(c.r.Context(), func() {
+			if paused(c.arrived) {
+				cancel()
+			}
+		})
+	}
+	return ctx, cancel
 }
 
 // reply sends a JSON response. outcome is for metrics and logs.

@@ -241,7 +241,7 @@ func (c *call) resolve() error {
 	if err := c.checkResponse(r.Response); err != nil {
 		return err
 	}
-	ctx, cancel := c.context(0, true)
+	ctx, cancel := c.operatorContext(r.Token == 0 && r.Response == nil && !r.Resume)
 	defer cancel()
 	r.Who = c.caller.Name
 	record, err := c.Keeper.Resolve(ctx, r)
@@ -266,7 +266,7 @@ func (c *call) forget() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := c.context(0, true)
+	ctx, cancel := c.operatorContext(true)
 	defer cancel()
 	err = c.Keeper.Forget(ctx, onced.ForgetRequest{ID: c.id, Force: force, Who: c.caller.Name, Reason: reason})
 	c.auditKey("forget", err, reason, force)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/pause"
 )
 
 const (
@@ -50,12 +51,15 @@ func NewServer(cfg ServerConfig) *http.Server {
 		ErrorLog:       slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
 			base := context.WithValue(context.Background(), workersKey{}, new(workers))
+			base = context.WithValue(base, pauseKey{}, pause.Detect(ctx))
 			return context.WithValue(base, shutdownKey{}, ctx.Done())
 		},
 	}
 	s.RegisterOnShutdown(shutdown)
 	return s
 }
+
+type pauseKey struct{}
 
 type shutdownKey struct{}
 
