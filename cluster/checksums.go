@@ -21,12 +21,18 @@ import (
 // their last marks until all of them have agreed. If they differ, it stores an incident. If a majority agrees, it also
 // writes a verdict, at which the other nodes stop.
 
-const checksumInterval = time.Second
+const (
+	checksumInterval = time.Second
+	// On a slow disk, a mark delays the next write. So the pause after it is markPauseFactor times as long as it took, up to maxMarkPause.
+	markPauseFactor = 20
+	maxMarkPause    = 10 * time.Second
+)
 
 // checksums is a node's part in that.
 type checksums struct {
 	node     *Node
 	agreedAt atomic.Int64 // the replicas.Tally.Floor for this node's next term, as the last leader has sent it
+	nextMark time.Time    // used only by compare
 }
 
 // compare runs on the leader.
@@ -45,10 +51,11 @@ func (c *checksums) compareOnce(ctx context.Context, tally *replicas.Tally) erro
 	began := onced.Instant(n.table.Meta().Clock)
 	// While an incident is undecided, the mark stays the same, so that a slow voter reaches it and decides.
 	isStale := n.applier.written.Load() >= tally.Last() && !incident.IsUndecided()
-	if isStale || tally.Last() == 0 {
+	if start := time.Now(); tally.Last() == 0 || (isStale && start.After(c.nextMark)) {
 		if err := n.writeCommand(ctx, &command.Command{Kind: &command.Command_ChecksumMark{}}); err != nil {
 			return err
 		}
+		c.nextMark = start.Add(min(markPauseFactor*time.Since(start), maxMarkPause))
 	}
 	own := c.lastMark()
 	tally.Add(own, began)

@@ -334,8 +334,8 @@ func (c *conn) failure(err error) string {
 	case "":
 		return ""
 	case onced.CodeUnavailable:
-		if p := onced.AsProblem(err); p.Refused == intake.Disk {
-			// After TRYAGAIN, ioredis would resend until there is room, and then lock keys for callers that have given up.
+		if p := onced.AsProblem(err); p.Refused == intake.Disk || p.Refused == intake.TablesDiffer {
+			// After TRYAGAIN, ioredis would resend until an operator has acted, and then lock keys for callers that have given up.
 			return "OOM " + p.Detail
 		}
 		return "TRYAGAIN " + onced.AsProblem(err).Detail

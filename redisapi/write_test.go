@@ -14,7 +14,7 @@ import (
 type overloadedValues struct{ onced.Values }
 
 func (v overloadedValues) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
-	for key, reason := range map[string]string{"a": intake.Overload, "b": intake.Disk, "alone": intake.NoLeader} {
+	for key, reason := range map[string]string{"a": intake.Overload, "b": intake.Disk, "c": intake.TablesDiffer, "alone": intake.NoLeader} {
 		refused := intake.RefusedLocks{Problem: onced.AsProblem(intake.Refusal(reason, "refused")), Keys: []string{key}}
 		if slices.ContainsFunc(r.Writes, refused.Covers) {
 			return nil, refused
@@ -32,6 +32,7 @@ func TestRefusedLockLeavesItsPipelineAlone(t *testing.T) {
 		{"SET other done", "+OK"},
 		{"DEL x other y", ":1"},
 		{"SETNX b running", "-OOM"},
+		{"SETNX c running", "-OOM"},
 		{"SETNX result running", ":0"},
 		{"EXPIRE result 9", ":1"},
 		{"EXISTS a b result", ":1"},
