@@ -14,14 +14,18 @@ import (
 	"github.com/onced/onced/store"
 )
 
-// A cluster is full if it cannot commit without a voter that is low on space. All nodes then refuse new keys. Only the nodes
-// that are low look for this, and they keep telling the others, so a cluster with room sends no messages.
+// A cluster is full if it cannot commit without a voter that is low on space. All nodes then refuse new keys. Only the leader
+// can know this, because a follower may have lost a link that no commit needs. The leader surveys the members when a node
+// that is low asks for it, and keeps telling them while the cluster is full. So a cluster with room sends no messages.
+
+// pathLow asks the leader for a survey. It has no body.
+const pathLow = "/cluster/low"
 
 const (
 	diskSpaceInterval = 100 * time.Millisecond
 	handOverInterval  = 10 * time.Second // between two attempts to transfer leadership
 	reclaimInterval   = 5 * time.Second
-	fullLease         = 5 * time.Second // how long the cluster counts as full after a member has last said so
+	fullLease         = 5 * time.Second // how long the cluster counts as full after the leader has last said so
 	// stragglerGrace is how long a full cluster waits for its last node. Equal disks do not get their space back at the same
 	// moment, and the rush of new keys would stop a node that is still low.
 	stragglerGrace = 20 * time.Second
@@ -32,26 +36,60 @@ const (
 // watchDiskSpace regularly checks the free space of the disk. If it is too low, the node accepts no snapshots, and transfers
 // leadership to a voter with enough space. It is not ready, unless the cluster is full. It stops only when a write fails.
 func (n *Node) watchDiskSpace(r *raft.Raft) {
-	var lastTransfer, mostLowAt time.Time
+	var lastSurvey, lastTransfer, mostLowAt time.Time
 	every(n.ctx, diskSpaceInterval, func() {
 		n.checkDiskSpace()
 		n.reportFull()
-		if n.lowSpace.Load() == nil {
+		low := n.lowSpace.Load() != nil
+		// The followers of a full cluster survey too, so that the next leader continues the stragglerGrace.
+		watching := low || n.fullAt.Load() != nil
+		due := watching && time.Since(lastSurvey) >= time.Second
+		if !n.surveyNow.Swap(false) && !due {
 			return
 		}
+		lastSurvey = time.Now()
 		full, successor := n.surveySpace(&mostLowAt)
+		if !n.isServing(r) {
+			n.askLeader(full)
+			return
+		}
 		if full {
 			n.announceFull()
 		}
-		if successor != nil && n.isServing(r) && time.Since(lastTransfer) >= handOverInterval {
+		if low && successor != nil && time.Since(lastTransfer) >= handOverInterval {
 			lastTransfer = time.Now()
 			n.tasks.Go(func() { n.transferForSpace(r, successor) }) // It can take longer than fullLease.
 		}
-		sleep(n.ctx, time.Second) // A member that runs low in the meantime does its own survey at once.
 	})
 }
 
+// askLeader asks the leader for a survey. The result of this node's own survey counts only if no leader does one.
+func (n *Node) askLeader(full bool) {
+	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
+	defer cancel()
+	_, _, err := n.callLeader(ctx, pathLow, nil, time.Second)
+	switch {
+	case err == nil, !full:
+	case errors.As(err, new(*onced.MembershipError)): // A leader of 1.2.0 responds with 404, and relies on its followers.
+		n.announceFull()
+	case n.fullAt.Load() != nil: // A full cluster stays full until it has a leader again.
+		n.fullAt.Store(new(time.Now()))
+	}
+}
+
+// handleSpace takes a call with a body as the announcement of a full cluster, and any other as a reason for a survey.
+// Release 1.2.0 announces without a body, and also if only a follower finds the cluster full.
+func (n *Node) handleSpace(_ context.Context, body []byte) ([]byte, error) {
+	if len(body) > 0 {
+		n.fullAt.Store(new(time.Now()))
+	} else {
+		n.surveyNow.Store(true)
+	}
+	return nil, nil
+}
+
 // surveySpace reports whether the cluster is full, and returns a voter that is ready and has room, or nil.
+// If no voter is low, the cluster is not full, and needs no successor.
 // If no majority responds, the cluster lacks a leader, and remains as full as it was.
 // It sets mostLowAt while a majority is low and keys are expiring.
 func (n *Node) surveySpace(mostLowAt *time.Time) (full bool, successor *raft.Server) {
@@ -71,6 +109,9 @@ func (n *Node) surveySpace(mostLowAt *time.Time) (full bool, successor *raft.Ser
 			successor = &m
 		}
 	}
+	if withRoom == running {
+		return false, nil
+	}
 	half := n.voterCount() / 2
 	if running <= half {
 		return n.fullAt.Load() != nil, nil
@@ -88,7 +129,7 @@ func (n *Node) announceFull() {
 	n.reportFull()
 	ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
 	defer cancel()
-	for range n.callOthers(ctx, pathFull, nil) { // A member that misses this call gets the next one.
+	for range n.callOthers(ctx, pathFull, []byte{1}) { // A member that misses this call gets the next one.
 	}
 }
 
@@ -137,6 +178,7 @@ func (n *Node) checkDiskSpace() {
 		n.log.Warn("reading the free disk space", "error", err)
 	case s.Low() && low == nil:
 		n.lowSpace.Store(&s)
+		n.surveyNow.Store(true)
 		n.log.Warn("the disk is nearly full",
 			"free_bytes", s.Free, "floor_bytes", s.Min, "data_dir", n.cfg.DataDir)
 	case s.Enough() && low != nil:

@@ -1,14 +1,32 @@
 package cluster_test
 
 import (
+	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/lab/memnet"
 )
+
+// withFakeDisks runs f with a virtual cluster whose disks have room at first.
+func withFakeDisks(t *testing.T, nodes int, f func(c *virtualCluster, disks []fakeDisk)) {
+	t.Helper()
+	disks := make([]fakeDisk, nodes)
+	for i := range disks {
+		disks[i].free.Store(enoughSpace)
+	}
+	adjust := func(cfg *cluster.Config) {
+		cfg.CommitTimeout = time.Second // for fewer messages
+		cfg.FS = disks[cfg.NodeID[1]-'1'].fs()
+	}
+	withVirtualNodes(t, nodes, adjust, func(c *virtualCluster) { f(c, disks) })
+}
 
 // TestFullCluster names each case after its nodes, which have room, are low on space, or are down.
 func TestFullCluster(t *testing.T) {
@@ -23,14 +41,7 @@ func TestFullCluster(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			states := strings.Fields(name)
-			disks := make([]fakeDisk, len(states))
-			adjust := func(cfg *cluster.Config) {
-				disk := &disks[cfg.NodeID[1]-'1']
-				disk.free.Store(enoughSpace)
-				cfg.CommitTimeout = time.Second // for fewer messages
-				cfg.FS = disk.fs()
-			}
-			withVirtualNodes(t, len(states), adjust, func(c *virtualCluster) {
+			withFakeDisks(t, len(states), func(c *virtualCluster, disks []fakeDisk) {
 				held := c.checkReserve(0, "held", "")
 				for i, state := range states {
 					switch state {
@@ -83,13 +94,7 @@ func (c *virtualCluster) checkFull(i int, full, ready bool) {
 }
 
 func TestFullClusterWaitsForItsLastNode(t *testing.T) {
-	disks := make([]fakeDisk, 3)
-	adjust := func(cfg *cluster.Config) {
-		disk := &disks[cfg.NodeID[1]-'1']
-		disk.free.Store(enoughSpace)
-		cfg.CommitTimeout, cfg.FS = time.Second, disk.fs()
-	}
-	withVirtualNodes(t, 3, adjust, func(c *virtualCluster) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
 		c.complete(c.reserve(onced.ReserveRequest{ID: id("expiring"), Retention: 10 * time.Second}), 200)
 		disks[1].free.Store(lowSpace)
 		disks[2].free.Store(lowSpace)
@@ -99,5 +104,196 @@ func TestFullClusterWaitsForItsLastNode(t *testing.T) {
 		c.checkFull(0, true, true)
 		time.Sleep(15 * time.Second)
 		c.checkFull(0, false, true)
+	})
+}
+
+// leaderAndFollowers returns the indexes of three nodes.
+func (c *virtualCluster) leaderAndFollowers() (leader, first, second int) {
+	leader = c.leader()
+	return leader, (leader + 1) % 3, (leader + 2) % 3
+}
+
+// checkStaysFull checks ten times per second that the nodes refuse new keys.
+func (c *virtualCluster) checkStaysFull(duration time.Duration, nodes ...int) {
+	c.t.Helper()
+	for start := time.Now(); time.Since(start) < duration; time.Sleep(100 * time.Millisecond) {
+		for _, i := range nodes {
+			_, err := c.nodes[i].Reserve(c.t.Context(), onced.ReserveRequest{ID: id("refused"), Fingerprint: "f"})
+			if err == nil || onced.AsProblem(err).Refused != intake.Disk {
+				c.t.Fatalf("%s after %s: Reserve() = %v, want a refusal", c.peers[i].ID, time.Since(start), err)
+			}
+		}
+	}
+}
+
+// TestLowFollowerLosesOtherFollower expects new keys to be served, although the low follower sees no majority with room.
+func TestLowFollowerLosesOtherFollower(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		leader, low, other := c.leaderAndFollowers()
+		disks[low].free.Store(lowSpace)
+		c.net.Cut(c.peers[low].ID, c.peers[other].ID)
+		for key := range 40 {
+			time.Sleep(250 * time.Millisecond)
+			c.checkReserve(key, fmt.Sprint("key-", key), "")
+		}
+		c.checkFull(leader, false, true)
+		c.checkFull(low, false, false)
+	})
+}
+
+// TestLeaderReachesOnlyLowFollower expects a full cluster, although the low follower sees a majority with room.
+func TestLeaderReachesOnlyLowFollower(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		leader, low, other := c.leaderAndFollowers()
+		disks[low].free.Store(lowSpace)
+		c.net.Cut(c.peers[leader].ID, c.peers[other].ID)
+		time.Sleep(3 * time.Second)
+		c.checkStaysFull(10*time.Second, leader, low)
+	})
+}
+
+// TestSecondLowDiskIsNoticedAtOnce fills a second disk at several moments between two surveys.
+func TestSecondLowDiskIsNoticedAtOnce(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		leader, first, second := c.leaderAndFollowers()
+		disks[first].free.Store(lowSpace)
+		for range 3 {
+			time.Sleep(8 * time.Second)
+			c.checkFull(leader, false, true)
+			disks[second].free.Store(lowSpace)
+			time.Sleep(350 * time.Millisecond)
+			c.checkStaysFull(time.Second, leader, first, second)
+			disks[second].free.Store(enoughSpace)
+		}
+	})
+}
+
+func TestClusterWithRoomSendsNothingAboutSpace(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		_, first, second := c.leaderAndFollowers()
+		for _, free := range []uint64{lowSpace, enoughSpace} {
+			disks[first].free.Store(free)
+			disks[second].free.Store(free)
+			time.Sleep(8 * time.Second)
+		}
+		var calls, surveys atomic.Int64
+		c.net.SetHook(func(m memnet.Message) memnet.Fault {
+			switch m.Path {
+			case "/cluster/full", "/cluster/low":
+				calls.Add(1)
+			case "/cluster/state":
+				surveys.Add(1)
+			}
+			return memnet.Fault{}
+		})
+		time.Sleep(10 * time.Second)
+		if calls.Load() > 0 || surveys.Load() > 0 {
+			c.t.Errorf("got %d calls about space, and %d for the state of a member", calls.Load(), surveys.Load())
+		}
+	})
+}
+
+// TestFullClusterStaysFullWithoutLeader delays the election for longer than the leader's announcement lasts.
+func TestFullClusterStaysFullWithoutLeader(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		leader, first, second := c.leaderAndFollowers()
+		disks[first].free.Store(lowSpace)
+		disks[second].free.Store(lowSpace)
+		time.Sleep(3 * time.Second)
+		disks[first].free.Store(enoughSpace)
+		c.cutOff(leader)
+		c.net.SetHook(func(m memnet.Message) memnet.Fault { return memnet.Fault{Refuse: m.Path == memnet.Raft} })
+		c.checkStaysFull(7*time.Second, first, second)
+		c.net.SetHook(nil)
+		c.checkStaysFull(10*time.Second, first, second)
+		c.checkFull(first, true, true)
+	})
+}
+
+// TestFullClusterWaitsForItsFormerLeader expects the grace to continue when the straggler hands over its leadership.
+func TestFullClusterWaitsForItsFormerLeader(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		c.complete(c.reserve(onced.ReserveRequest{ID: id("expiring"), Retention: 10 * time.Second}), 200)
+		straggler, first, second := c.leaderAndFollowers()
+		for i := range disks {
+			disks[i].free.Store(lowSpace)
+		}
+		time.Sleep(5 * time.Second)
+		disks[first].free.Store(enoughSpace)
+		disks[second].free.Store(enoughSpace)
+		c.checkStaysFull(15*time.Second, straggler, first, second)
+		if c.leader() == straggler {
+			c.t.Error("the straggler is still the leader")
+		}
+		disks[straggler].free.Store(enoughSpace)
+		time.Sleep(6 * time.Second)
+		c.checkFull(first, false, true)
+	})
+}
+
+// olderLink lacks the call that release 1.2.0 does not know.
+type olderLink struct{ peer.Link }
+
+func (l olderLink) Handle(path string, h peer.Handler) {
+	if path != "/cluster/low" {
+		l.Link.Handle(path, h)
+	}
+}
+
+// wrapLinks restarts all nodes with the links that wrap returns.
+func (c *virtualCluster) wrapLinks(wrap func(i int, link peer.Link) peer.Link) {
+	c.alsoAdjust(func(i int, cfg *cluster.Config) {
+		listen := cfg.Listen
+		cfg.Listen = func(serverID string) (peer.Link, error) {
+			link, err := listen(serverID)
+			return wrap(i, link), err
+		}
+	})
+	for i := range c.nodes {
+		c.restart(i)
+	}
+}
+
+// TestOlderLeaderWithRoom expects the followers to decide, because such a leader of release 1.2.0 does no survey.
+func TestOlderLeaderWithRoom(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		c.wrapLinks(func(_ int, link peer.Link) peer.Link { return olderLink{link} })
+		leader, first, second := c.leaderAndFollowers()
+		disks[first].free.Store(lowSpace)
+		time.Sleep(3 * time.Second)
+		c.checkFull(leader, false, true)
+		disks[second].free.Store(lowSpace)
+		time.Sleep(time.Second)
+		c.checkStaysFull(10*time.Second, leader, first, second)
+		disks[second].free.Store(enoughSpace)
+		time.Sleep(7 * time.Second)
+		c.checkFull(leader, false, true)
+	})
+}
+
+// TestOlderFollowerFindsClusterFull sends the calls of a low follower of release 1.2.0, which count only if the leader agrees.
+func TestOlderFollowerFindsClusterFull(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		var links [3]peer.Link
+		c.wrapLinks(func(i int, link peer.Link) peer.Link {
+			links[i] = link
+			return link
+		})
+		c.net.SetHook(func(m memnet.Message) memnet.Fault { return memnet.Fault{Refuse: m.Path == "/cluster/low"} })
+		leader, older, other := c.leaderAndFollowers()
+		for _, full := range []bool{false, true} {
+			disks[older].free.Store(lowSpace)
+			if full {
+				disks[other].free.Store(lowSpace)
+			}
+			for _, to := range []int{leader, other} {
+				if _, err := links[older].Call(c.t.Context(), c.peers[to].Address, "/cluster/full", nil); err != nil {
+					c.t.Fatal(err)
+				}
+			}
+			time.Sleep(2 * time.Second)
+			c.checkFull(leader, full, true)
+			c.checkFull(other, full, true)
+		}
 	})
 }

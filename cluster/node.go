@@ -91,7 +91,8 @@ type Node struct {
 	unconfirmed atomic.Pointer[onced.UnconfirmedOrders] // like unknown
 	caughtUp    atomic.Bool                             // the node has had all entries of the leader at least once
 	lowSpace    atomic.Pointer[store.Space]             // the disk's free space if it is too low, or nil
-	fullAt      atomic.Pointer[time.Time]               // when a member last found the cluster full; nil while it has room
+	fullAt      atomic.Pointer[time.Time]               // when the cluster was last known to be full; nil while it has room
+	surveyNow   atomic.Bool                             // the next survey of the members' disks must not wait
 	backingUp   atomic.Bool
 	closing     atomic.Bool
 

@@ -27,7 +27,7 @@ const (
 	pathChecksum  = "/cluster/checksum"   // returns the table's checksum at an entry
 	pathState     = "/cluster/state"      // returns a memberState in JSON; see memberNotices.revisions for the request
 	pathReplays   = "/cluster/replays"    // returns the onced.Replays of an onced.ID, both in JSON
-	pathFull      = "/cluster/full"       // tells a member that the cluster is full; it has no body
+	pathFull      = "/cluster/full"       // tells a member that the cluster is full; see handleSpace
 
 	// These calls also work before the nodes have formed a cluster.
 	pathDiagnose  = "/cluster/diagnose"   // returns an onced.NodeDiagnosis in JSON
@@ -53,10 +53,8 @@ func (n *Node) registerHandlers() {
 		}
 		return appendVarints(nil, r.CurrentTerm(), r.LastIndex()), nil
 	})
-	n.handle(pathFull, func(context.Context, []byte) ([]byte, error) {
-		n.fullAt.Store(new(time.Now()))
-		return nil, nil
-	})
+	n.handle(pathFull, n.handleSpace)
+	n.handle(pathLow, n.handleSpace)
 	n.handle(pathChecksum, n.handleChecksum)
 	n.handle(pathState, func(_ context.Context, request []byte) ([]byte, error) { return json.Marshal(n.stateFor(request)) })
 	n.handle(pathPurge, n.upkeep.handlePurge)
