@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -14,6 +15,7 @@ const (
 	ballastPieces = 4
 	// slackBytes stay free for the small writes that do not call makeRoom, such as directories and Raft's vote.
 	slackBytes = 1 << 20
+	btrfsMagic = 0x9123683e // the type that statfs reports
 )
 
 // ballast is disk space that a node sets aside, because expiring keys takes space before it frees any. It is released in
@@ -49,7 +51,15 @@ func (d *Dir) KeepBallast() (Space, error) {
 	}
 	size := min(s.Total/3, maxBallast) / ballastPieces
 	// Leave room for the writes in progress, plus the size of one piece for later writes.
-	for b.pieces < ballastPieces && s.Free >= 2*size+uint64(b.claimed.Load()) {
+	need := 2 * size
+	var disk syscall.Statfs_t
+	_ = syscall.Statfs(b.files.root, &disk) // Space has just made the same call.
+	if uint32(disk.Type) == btrfsMagic {
+		// btrfs reports new pieces as free for up to 30 seconds, and needs space even to overwrite a file. So the free space
+		// must hold the whole ballast, and as much again for later writes.
+		need *= ballastPieces
+	}
+	for b.pieces < ballastPieces && s.Free >= need+uint64(b.claimed.Load()) {
 		file, err := b.files.Create(b.nextPath(), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			break
