@@ -154,18 +154,24 @@ func TestLeaderReachesOnlyLowFollower(t *testing.T) {
 
 // TestSecondLowDiskIsNoticedAtOnce fills a second disk at several moments between two surveys.
 func TestSecondLowDiskIsNoticedAtOnce(t *testing.T) {
-	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
-		leader, first, second := c.leaderAndFollowers()
-		disks[first].free.Store(lowSpace)
-		for range 3 {
-			time.Sleep(8 * time.Second)
-			c.checkFull(leader, false, true)
-			disks[second].free.Store(lowSpace)
-			time.Sleep(350 * time.Millisecond)
-			c.checkStaysFull(time.Second, leader, first, second)
-			disks[second].free.Store(enoughSpace)
+	for _, role := range []string{"leader", "follower"} {
+		for _, phase := range []time.Duration{250 * time.Millisecond, 550 * time.Millisecond, 850 * time.Millisecond} {
+			t.Run(fmt.Sprint(role, " ", phase), func(t *testing.T) {
+				withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+					leader, first, second := c.leaderAndFollowers()
+					if role == "leader" {
+						second = leader
+					}
+					disks[first].free.Store(lowSpace)
+					time.Sleep(2*time.Second + phase)
+					c.checkFull(leader, false, true)
+					disks[second].free.Store(lowSpace)
+					time.Sleep(350 * time.Millisecond)
+					c.checkStaysFull(time.Second, 0, 1, 2)
+				})
+			})
 		}
-	})
+	}
 }
 
 func TestClusterWithRoomSendsNothingAboutSpace(t *testing.T) {
