@@ -31,7 +31,11 @@ func openCluster(ctx context.Context, c cluster.Config) (*cluster.Node, error) {
 	if err := faults.Configure(&c); err != nil {
 		return nil, err
 	}
-	return cluster.Open(ctx, c)
+	n, err := cluster.Open(ctx, c)
+	if err == nil {
+		faults.Attach(n)
+	}
+	return n, err
 }
 `
 

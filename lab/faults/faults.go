@@ -1,4 +1,4 @@
-// Package faults simulates wrong clocks and broken disks in real nodes, for tests. Build builds the
+// Package faults simulates wrong clocks, broken disks, and damaged tables in real nodes, for tests. Build builds the
 // onced command with this package in place of the code that connects a node to its machine. A test
 // then controls each node through [Files]:
 //

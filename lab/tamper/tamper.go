@@ -43,6 +43,9 @@ func FlipBit(n *cluster.Node, id onced.ID) error {
 	return db.Set(keys[len(keys)-1], row.Append(nil), pebble.NoSync)
 }
 
+// Flush writes the damage to the disk, so that no crash undoes it.
+func Flush(n *cluster.Node) error { return database(n).Flush() }
+
 // database returns the node's current database, which no package exports. It must not be replaced in the meantime.
 func database(n *cluster.Node) *pebble.DB {
 	v := reflect.ValueOf(n)
