@@ -36,6 +36,8 @@ const (
 	lateReserveDelay = 3500 * time.Millisecond
 	// settleTimeout is how long the gateways may take to settle the unknown outcomes of a round.
 	settleTimeout = time.Minute
+	// tamperRounds is about the number of rounds in which each other fault is injected once.
+	tamperRounds = 8
 )
 
 // campaign injects faults into one cluster, round after round.
@@ -70,9 +72,13 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 	c.report.Start = c.start.UTC().Truncate(time.Second)
 	c.watcher = c.cluster.Watch(c.log)
 	defer c.watcher.Close()
-	injector := &nemesis.Nemesis{Cluster: c.cluster, Faults: supported, Seed: c.Seed, Log: c.log}
+	injector := &nemesis.Nemesis{Cluster: c.cluster, Seed: c.Seed, Log: c.log}
+	injector.Faults, injector.Between = nemesis.Split(supported)
 	for ctx.Err() == nil && time.Since(c.start) < c.Duration && !slices.ContainsFunc(c.report.Violations, c.endsCampaign) {
 		if err := c.round(ctx, injector); err != nil {
+			return err
+		}
+		if err := c.tamper(ctx, injector); err != nil {
 			return err
 		}
 	}
@@ -82,6 +88,26 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 		return errViolation
 	}
 	return nil
+}
+
+// tamper injects the faults for the time between rounds, if they are due. They also follow the last round, so that a short
+// campaign has them too.
+func (c *campaign) tamper(ctx context.Context, injector *nemesis.Nemesis) error {
+	isDue := len(injector.Faults) == 0 || c.report.Rounds%tamperRounds == 0 || time.Since(c.start) >= c.Duration
+	if !isDue || len(injector.Between) == 0 || ctx.Err() != nil || slices.ContainsFunc(c.report.Violations, c.endsCampaign) {
+		return nil
+	}
+	injected, found := injector.RunBetween(context.WithoutCancel(ctx))
+	if len(found) == 0 { // Otherwise, these checks would repeat the violation.
+		for _, text := range c.cluster.Failures() {
+			found = append(found, check.Violation{Check: check.Nodes, Text: text})
+		}
+		found = append(found, c.newAlarms()...)
+	}
+	c.report.Tamperings += injected
+	c.report.Seconds = time.Since(c.start).Round(time.Second).Seconds()
+	c.report.Violations = append(c.report.Violations, found...)
+	return c.report.write(c.Out)
 }
 
 // endsCampaign reports whether the campaign stops after a violation. A long pause or a false alarm leaves the cluster
@@ -126,9 +152,12 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	if c.Encrypt {
 		working.Go(func() { c.report.Erasures += eraseRegularly(work, users.APIs) })
 	}
+	var differing []check.Violation
+	working.Go(func() { differing = c.compareRegularly(work) })
 	found := injector.Run(round, h)
 	endWork()
 	working.Wait()
+	found = append(found, differing...)
 	c.log(fmt.Sprintf("round %d: checking %s calls; the running nodes have had %.0f operations in batches",
 		c.report.Rounds, thousands(h.Sent), c.cluster.BatchOperations(ctx)))
 	found = append(found, c.check(ctx, users)...)
@@ -173,6 +202,8 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 		}
 		found = append(found, <-ofBills...)
 		add(check.Tables, c.compareTables(ctx))
+		add(check.Comparison, c.compareAfterRound(ctx))
+		add(check.Tables, c.cluster.CheckNoIncident(ctx))
 		for _, n := range c.cluster.Nodes() {
 			add(check.Records, c.readAll(ctx, n, h))
 		}
@@ -184,6 +215,14 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 			found = append(found, check.All(h, charges.Charges, c.cluster.Starts)...)
 		}
 	}
+	found = append(found, c.newAlarms()...)
+	violations, undecided := check.Linear(h.Calls, linearTimeout)
+	c.report.Undecided += undecided
+	return append(found, violations...)
+}
+
+// newAlarms returns the false alarms that the report does not have yet.
+func (c *campaign) newAlarms() (found []check.Violation) {
 	var alarms []string
 	alarms, c.report.Checked.Statuses = c.watcher.Alarms()
 	for _, text := range append(alarms, c.cluster.FalseAlarms()...) {
@@ -191,9 +230,7 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 			found = append(found, v)
 		}
 	}
-	violations, undecided := check.Linear(h.Calls, linearTimeout)
-	c.report.Undecided += undecided
-	return append(found, violations...)
+	return found
 }
 
 // waitSettled waits until the gateways have settled all orders whose keys have the prefix.

@@ -34,6 +34,7 @@ type options struct {
 	Round    time.Duration `default:"25s" help:"Time between two checks (default: ${default})."`
 	Seed     uint64        `help:"Selects the faults. The default is a random seed."`
 	Faults   []string      `placeholder:"NAME,..." help:"Inject only these faults. A name can end in *. With none, write at full load on the disk of $TMPDIR, and fail if there is an election."`
+	Skip     []string      `placeholder:"NAME,..." help:"Do not inject these faults. A name can end in *."`
 	List     bool          `help:"List all faults."`
 	Isolated bool          `help:"Exit with code 77 if this machine has no network namespaces, instead of skipping some faults."`
 	Compose  bool          `help:"Test containers of the shipped image instead of processes."`
@@ -74,6 +75,9 @@ func run(ctx context.Context, o options) error {
 	if !o.isFullLoad() {
 		faults, err = nemesis.Named(o.Faults)
 	}
+	if err == nil {
+		faults, err = nemesis.Without(faults, o.Skip)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -82,6 +86,8 @@ func run(ctx context.Context, o options) error {
 			fmt.Printf("%-20s %s\n", f.Name, f.Description)
 		}
 		return nil
+	case len(faults) == 0 && !o.isFullLoad():
+		return errors.New("--skip leaves no fault")
 	case o.Duration <= 0 || o.Round <= 0:
 		return errors.New("--duration and --round must be positive")
 	case o.Compose && (o.Prove || o.Bug != ""):
@@ -126,6 +132,9 @@ func (o options) repeatCommand() string {
 	command := fmt.Sprintf("scripts/chaos --seed %d --duration %s --round %s", o.Seed, o.Duration, o.Round)
 	if len(o.Faults) > 0 {
 		command += " --faults '" + strings.Join(o.Faults, ",") + "'"
+	}
+	if len(o.Skip) > 0 {
+		command += " --skip '" + strings.Join(o.Skip, ",") + "'"
 	}
 	if o.Bug != "" {
 		command += " --bug " + o.Bug

@@ -31,6 +31,8 @@ type report struct {
 	Faults      int                       `json:"faults"`
 	Combined    int                       `json:"combined_faults"` // two at the same time
 	Checked     checked                   `json:"checked"`
+	Comparisons comparisons               `json:"comparisons"`
+	Tamperings  int                       `json:"tamperings"` // faults between rounds, which Faults does not count
 	Bills       billReport                `json:"failing_service"`
 	Settled     int                       `json:"orders_settled_after_faults"`
 	SettleTime  float64                   `json:"settle_seconds"` // the longest time after a round until all orders were settled
@@ -115,6 +117,10 @@ func (r *report) markdown() string {
 	fmt.Fprintf(&b, "- Checked with pays: %s orders, with %s keys\n- Checked without keys: %s requests\n"+
 		"- Checked for warnings: %s responses with the cluster's status\n",
 		thousands(c.PaysOrders), thousands(c.PaysKeys), thousands(c.Keyless), thousands(c.Statuses))
+	fmt.Fprintf(&b, "- Compared on demand: %s\n", r.Comparisons)
+	if r.Tamperings > 0 {
+		fmt.Fprintf(&b, "- %d faults between rounds damaged the table of a running node\n", r.Tamperings)
+	}
 	if r.Settled > 0 {
 		fmt.Fprintf(&b, "- %d orders were still open after the faults; their gateways settled them within %.1f s\n", r.Settled, r.SettleTime)
 	}

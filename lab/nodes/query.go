@@ -20,6 +20,10 @@ import (
 var client = &http.Client{Timeout: 3 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
 func (n *Node) do(ctx context.Context, method, path string, want int, read func(io.Reader) error) error {
+	return n.doWith(ctx, client, method, path, want, read)
+}
+
+func (n *Node) doWith(ctx context.Context, client *http.Client, method, path string, want int, read func(io.Reader) error) error {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+n.API+path, nil)
 	if err != nil {
 		return err

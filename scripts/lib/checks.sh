@@ -211,6 +211,7 @@ campaign() {
 }
 
 # The seed begins with late responses, a damaged log, a paused leader, and a failing disk. A new fault changes that order.
+# The faults tamper-* follow the last round.
 check_chaos() { campaign --duration 40s --round 20s --seed 643504; }
 
 check_planted() { campaign --prove --seed 12; }

@@ -15,7 +15,7 @@ import (
 
 // isJustified reports whether a fault can cause a finding: faults make disks slow, full, or broken, and keep members behind. No fault
 // changes a setting or a key, copies a node, moves one, or takes a committed entry from a majority: a replacement has a new
-// name and address, and only one node at a time has damaged files.
+// name and address, and only one node at a time has damaged files. Tables differ only in the [Incidents].
 func isJustified(kind onced.FindingKind) bool {
 	return kind == onced.FindingSlowDisk || kind == onced.FindingOldBytes || kind == onced.FindingCatchUp ||
 		kind == onced.FindingDisksFull
@@ -66,7 +66,12 @@ func (c *Cluster) FalseAlarms() (alarms []string) {
 		for _, kind := range slices.DeleteFunc(slices.Clone(onced.FindingKinds), isJustified) {
 			text, json := []byte(" finding="+kind), []byte(`"finding":"`+kind+`"`)
 			for line := range bytes.Lines(log) {
-				if bytes.Contains(line, text) || bytes.Contains(line, json) {
+				if !bytes.Contains(line, text) && !bytes.Contains(line, json) {
+					continue
+				}
+				// The line about the end of a finding does not say which one it was, but follows one that does.
+				isEnd := kind == onced.FindingTablesDiffer && bytes.Contains(line, []byte("a problem has ended"))
+				if !isEnd && !c.Incidents.justifies(string(line)) {
 					alarms = append(alarms, fmt.Sprintf("%s reported %s: %s", n.Name, kind, bytes.TrimSpace(line)))
 					break
 				}

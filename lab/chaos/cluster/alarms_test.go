@@ -59,7 +59,7 @@ func TestStatusAlarms(t *testing.T) {
 		s.Warnings = []onced.Warning{{Kind: "breaker", Subject: "POST /bills/{bill}/hold"}}
 		change(&s)
 		s.Assess(time.Now())
-		w := &Watcher{log: func(string) {}, seen: map[string]bool{}}
+		w := &Watcher{incidents: new(Incidents), log: func(string) {}, seen: map[string]bool{}}
 		w.add(s)
 		w.add(s)
 		alarms, statuses := w.Alarms()

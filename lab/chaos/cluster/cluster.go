@@ -60,8 +60,10 @@ type Options struct {
 	Duration time.Duration
 }
 
-// Cluster is the cluster under test. Only one goroutine may use it, except for Seat.
+// Cluster is the cluster under test. Only one goroutine may use it, except for Nodes, Seat, and Compare.
 type Cluster struct {
+	Incidents Incidents
+
 	options  Options
 	nodes    *nodes.Cluster
 	network  *network         // nil unless the nodes have their own network namespaces

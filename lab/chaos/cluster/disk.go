@@ -105,7 +105,11 @@ func (n *Node) Damage(part Part, random *rand.Rand) (string, error) {
 	if err != nil || len(content) == 0 {
 		return name + " is empty", err
 	}
-	n.Damaged, n.hasDamagedTable = true, n.hasDamagedTable || part == Table
+	n.Damaged = true
+	if part == Table {
+		n.hasDamagedTable.Store(true)
+		n.hasUnreadDamage = true
+	}
 	if random.IntN(3) == 0 {
 		size := random.IntN(len(content))
 		return fmt.Sprintf("%s truncated from %d to %d bytes", name, len(content), size), os.Truncate(path, int64(size))

@@ -42,7 +42,7 @@ func (c *Cluster) addKey() error {
 // noticed the damage to its table, because it would end while it rewrites its files, in the middle of the next fault.
 func (c *Cluster) PrepareRotation(ctx context.Context, timeout time.Duration) error {
 	for _, n := range c.Nodes() {
-		if n.hasDamagedTable {
+		if n.hasDamagedTable.Load() {
 			if err := errors.Join(c.Replace(ctx, n), c.WaitReady(ctx, timeout)); err != nil {
 				return err
 			}

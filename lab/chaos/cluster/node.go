@@ -21,7 +21,7 @@ import (
 // Node is a node of the cluster.
 type Node struct {
 	*nodes.Node  // addresses, files, and queries
-	faults.Files // controls the clock and the disk
+	faults.Files // controls the clock, the disk, and the table
 
 	// MayEnd is set by a fault that can end the process at any time until its next start.
 	MayEnd bool
@@ -37,7 +37,8 @@ type Node struct {
 	disk    string // directory above the data directory, with its own file system in a namespace
 	starts  atomic.Int32
 
-	hasDamagedTable bool
+	hasDamagedTable atomic.Bool
+	hasUnreadDamage bool // see ReadDamagedTable
 }
 
 // process runs a node: a *nodes.Node or a container.
@@ -125,7 +126,7 @@ var ErrEnded = errors.New("the node has ended")
 // ready returns nil if the node is ready.
 func (n *Node) ready(ctx context.Context) error {
 	if !n.Running() {
-		return nodes.Permanent(fmt.Errorf("%w: %s", ErrEnded, n.endReason()))
+		return nodes.Permanent(fmt.Errorf("%w: %s", ErrEnded, n.EndReason()))
 	}
 	return n.Get(ctx, "/readyz", nil)
 }
@@ -145,11 +146,11 @@ func (n *Node) unexpectedEnd() string {
 		return ""
 	}
 	n.cluster.saveLogs()
-	return fmt.Sprintf("%s ended unexpectedly: %v: %s", n.Name, n.process.Err(), n.endReason())
+	return fmt.Sprintf("%s ended unexpectedly: %v: %s", n.Name, n.process.Err(), n.EndReason())
 }
 
-// endReason returns the line of the log that explains why the node ended.
-func (n *Node) endReason() string {
+// EndReason returns the line of the log that explains why the node ended.
+func (n *Node) EndReason() string {
 	lines := strings.Split(n.LogTail(200), "\n")
 	for _, line := range slices.Backward(lines) {
 		for _, prefix := range []string{"onced: ", "panic: ", "fatal error: "} {

@@ -19,9 +19,10 @@ const watchInterval = time.Second
 
 // Watcher reads the status from every node, during the faults and between them, and collects its false alarms.
 type Watcher struct {
-	log     func(text string)
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	incidents *Incidents
+	log       func(text string)
+	stop      context.CancelFunc
+	running   sync.WaitGroup
 
 	mu       sync.Mutex
 	statuses int
@@ -32,7 +33,7 @@ type Watcher struct {
 // Watch starts a watcher, which calls log as soon as it sees a new alarm. The caller must close it.
 func (c *Cluster) Watch(log func(text string)) *Watcher {
 	ctx, stop := context.WithCancel(context.Background())
-	w := &Watcher{log: log, stop: stop, seen: map[string]bool{}}
+	w := &Watcher{incidents: &c.Incidents, log: log, stop: stop, seen: map[string]bool{}}
 	for seat := range Size {
 		w.running.Go(func() {
 			for ; ctx.Err() == nil; load.Sleep(ctx, watchInterval) {
@@ -51,7 +52,7 @@ func (w *Watcher) add(status onced.ClusterStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.statuses++
-	for _, alarm := range statusAlarms(status) {
+	for _, alarm := range slices.DeleteFunc(statusAlarms(status), w.incidents.justifies) {
 		if kind := numbers.ReplaceAllString(alarm, ""); !w.seen[kind] {
 			text := fmt.Sprintf("the status of %s at %s had %q", status.NodeID, time.Now().Format("15:04:05.000"), alarm)
 			w.seen[kind], w.alarms = true, append(w.alarms, text)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -27,10 +28,11 @@ type Fault struct {
 type traits int
 
 const (
-	containers   traits = 1 << iota // works with containers of the shipped image
-	needsNetwork                    // needs network namespaces, unless the nodes are containers
-	needsTUN                        // needs network namespaces and TUN devices
-	alone                           // cannot be combined, because it or its repair needs the other nodes
+	containers    traits = 1 << iota // works with containers of the shipped image
+	needsNetwork                     // needs network namespaces, unless the nodes are containers
+	needsTUN                         // needs network namespaces and TUN devices
+	alone                            // cannot be combined, because it or its repair needs the other nodes
+	betweenRounds                    // is injected while no client works, and does its own checks and repair
 )
 
 func (f Fault) has(t traits) bool { return f.traits&t != 0 }
@@ -91,6 +93,8 @@ var Faults = []Fault{
 	{"damage-log", "a node's log is damaged while it is down", alone, damage(cluster.Log)},
 	{"damage-table", "a node's table is damaged while it is down", alone, damage(cluster.Table)},
 	{"damage-snapshot", "a node's snapshots are damaged while it is down", alone, damage(cluster.Snapshots)},
+	{"tamper-leader", "between rounds, the leader loses a row and gets a wrong bit in another", alone | betweenRounds, tamper(leader)},
+	{"tamper-follower", "between rounds, a follower loses a row and gets a wrong bit in another", alone | betweenRounds, tamper(follower)},
 
 	{"service-502", "the service responds with 502 before its effect", 0, breakService(billing.ErrorBefore)},
 	{"service-500", "the service responds with 500 after its effect", 0, breakService(billing.ErrorAfter)},
@@ -119,6 +123,29 @@ func Named(names []string) (selected []Fault, err error) {
 		}
 	}
 	return selected, nil
+}
+
+// Without returns the faults other than those that [Named] returns for the names. Without names, it returns all of them.
+func Without(faults []Fault, names []string) ([]Fault, error) {
+	if len(names) == 0 {
+		return faults, nil
+	}
+	skipped, err := Named(names)
+	return slices.DeleteFunc(slices.Clone(faults), func(f Fault) bool {
+		return slices.ContainsFunc(skipped, func(other Fault) bool { return other.Name == f.Name })
+	}), err
+}
+
+// Split separates the faults that are injected during rounds from those that are injected between them.
+func Split(faults []Fault) (during, between []Fault) {
+	for _, f := range faults {
+		if f.has(betweenRounds) {
+			between = append(between, f)
+		} else {
+			during = append(during, f)
+		}
+	}
+	return during, between
 }
 
 // Supported splits the faults into those that can be injected into the cluster and the others.

@@ -55,11 +55,13 @@ type injection struct {
 // Nemesis injects faults into a cluster.
 type Nemesis struct {
 	Cluster *cluster.Cluster
-	Faults  []Fault
+	Faults  []Fault // for Run
+	Between []Fault // for RunBetween
 	Seed    uint64
 	Log     func(text string)
 
 	injections int     // so far, over all rounds
+	between    int     // likewise, for RunBetween
 	next       []Fault // the rest of a cycle in which each fault is injected once
 }
 
@@ -73,6 +75,9 @@ func (n *Nemesis) Run(ctx context.Context, h *history.History) (found []check.Vi
 		found = append(found, n.endPeriod(ctx, h, p)...)
 	}
 	rest(500 * time.Millisecond)
+	for len(n.Faults) == 0 && ctx.Err() == nil {
+		rest(time.Second)
+	}
 	for ctx.Err() == nil {
 		n.injections++
 		random := rand.New(rand.NewPCG(n.Seed, uint64(n.injections)))
@@ -84,6 +89,22 @@ func (n *Nemesis) Run(ctx context.Context, h *history.History) (found []check.Vi
 		rest(300*time.Millisecond + time.Duration(random.Int64N(int64(time.Second))))
 	}
 	return found
+}
+
+// RunBetween injects each of the faults for the time between rounds, until one fails. It returns the number of injections.
+// The cluster must be healthy, and no client may work.
+func (n *Nemesis) RunBetween(ctx context.Context) (injected int, found []check.Violation) {
+	for _, f := range n.Between {
+		n.between++
+		injected++
+		random := rand.New(rand.NewPCG(^n.Seed, uint64(n.between))) // Run's faults do not depend on these.
+		e, err := f.inject(&injection{ctx: ctx, cluster: n.Cluster, random: random})
+		n.Log(f.Name + ": " + e.text)
+		if err != nil {
+			return injected, []check.Violation{{Check: check.Tampering, Text: fmt.Sprintf("%s: %s: %v", f.Name, e.text, err)}}
+		}
+	}
+	return injected, nil
 }
 
 // pick returns the next fault, sometimes together with a second one of another kind.
@@ -161,8 +182,8 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 	return p, found
 }
 
-// recover restarts the nodes that have ended, replaces those that refuse to start with damaged
-// files, and waits until all nodes are ready.
+// recover restarts the nodes that have ended, replaces those that cannot start with their damaged
+// files or cannot read them, and waits until all nodes are ready.
 func (n *Nemesis) recover(ctx context.Context) error {
 	if err := n.Cluster.Start(); err != nil {
 		return err
@@ -171,7 +192,11 @@ func (n *Nemesis) recover(ctx context.Context) error {
 		if !node.Damaged {
 			continue
 		}
-		if err := node.WaitReady(ctx, 20*time.Second); err != nil {
+		err := node.WaitReady(ctx, 20*time.Second)
+		if err == nil {
+			err = node.ReadDamagedTable(ctx)
+		}
+		if err != nil {
 			n.Log(fmt.Sprintf("replacing %s: %v", node.Name, err))
 			if err := n.Cluster.Replace(ctx, node); err != nil {
 				return err
