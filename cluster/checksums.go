@@ -28,16 +28,23 @@ const (
 	maxMarkPause    = 10 * time.Second
 )
 
-// checksums is a node's part in that.
+// checksums compares the voters' checksums while its node leads, and reports the node's own to other leaders.
 type checksums struct {
 	node     *Node
-	agreedAt atomic.Int64 // the replicas.Tally.Floor for this node's next term, as the last leader has sent it
-	nextMark time.Time    // used only by compare
+	nextMark time.Time // used only by compare
+
+	// undecidedMark is the leader's mark while its incident is undecided, or 0. A node that lags lacks the incident in its own table.
+	undecidedMark atomic.Uint64
+}
+
+// isUndecided reports whether this node must refuse new keys, because the tables differ without a majority.
+func (c *checksums) isUndecided() bool {
+	return c.node.incident.Load().IsUndecided() || c.node.applier.index.load() < c.undecidedMark.Load()
 }
 
 // compare runs on the leader.
 func (c *checksums) compare(ctx context.Context) {
-	tally := &replicas.Tally{Floor: onced.Instant(c.agreedAt.Load())}
+	tally := new(replicas.Tally)
 	every(ctx, checksumInterval, func() {
 		if err := c.compareOnce(ctx, tally); err != nil {
 			c.node.log.Debug("comparing checksums", "error", err)
@@ -60,18 +67,13 @@ func (c *checksums) compareOnce(ctx context.Context, tally *replicas.Tally) erro
 	own := c.lastMark()
 	tally.Add(own, began)
 	others := n.otherVoters()
-	voters := []string{n.cfg.NodeID}
-	for _, m := range others {
-		voters = append(voters, peer.NodeName(m.ID))
-	}
-	agreedAt, allAgree := tally.Agreed(voters)
-	c.agreedAt.Store(int64(agreedAt))
-	if allAgree && !incident.IsUndecided() {
+	isUnchecked := func(m raft.Server) bool { return !tally.HasAgreed(peer.NodeName(m.ID)) }
+	if !slices.ContainsFunc(others, isUnchecked) && !incident.IsUndecided() {
 		return nil
 	}
 	reports := c.callVoters(ctx, others, own.Index)
 	reports[n.cfg.NodeID] = own
-	result := tally.Count(reports, len(voters))
+	result := tally.Count(reports, len(others)+1)
 	// The incident comes first, because the verdict can stop this node.
 	if next := incident.With(result, onced.Instant(n.table.Meta().Clock)); next != nil {
 		n.log.Error("tables differ", "entry", own.Index, "incident", next.String())
@@ -97,7 +99,11 @@ func (c *checksums) callVoters(ctx context.Context, voters []raft.Server, mark u
 	n := c.node
 	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.ElectionTimeout)
 	defer cancel()
-	replies := n.callAll(ctx, voters, pathChecksum, appendVarints(nil, mark, n.servingTerm.Load(), uint64(c.agreedAt.Load())))
+	var undecidedMark uint64
+	if n.incident.Load().IsUndecided() {
+		undecidedMark = mark
+	}
+	replies := n.callAll(ctx, voters, pathChecksum, appendVarints(nil, mark, n.servingTerm.Load(), undecidedMark))
 	reports := map[string]replicas.Mark{}
 	for range voters {
 		r := <-replies
@@ -114,10 +120,10 @@ func (c *checksums) callVoters(ctx context.Context, voters []raft.Server, mark u
 	return reports
 }
 
-// handle takes the index of a mark, the leader's term, and agreedAt. It waits a moment for the mark, and returns the
-// checksum and the index of this node's last one.
+// handle takes the index of a mark, the leader's term, and undecidedMark. It waits a moment for the
+// mark, and returns the checksum and the index of this node's last one.
 //
-// Before 1.3.0, leaders send only the index, and take any checksum for that of their mark.
+// Before 1.3.0, a leader sends only the index and ignores the one in the response, so it must get no other mark.
 func (c *checksums) handle(ctx context.Context, request []byte) ([]byte, error) {
 	n := c.node
 	v, err := parseVarints(request, 3)
@@ -131,7 +137,7 @@ func (c *checksums) handle(ctx context.Context, request []byte) ([]byte, error) 
 		if leader, _ := n.leader.Get(); leader.Name == "" || leader.Term != v[1] || n.activeRaft() == nil {
 			return nil, propose.ErrNoLeader
 		}
-		c.agreedAt.Store(int64(v[2]))
+		c.undecidedMark.Store(v[2])
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, n.cfg.ElectionTimeout)
 		defer cancel()

@@ -235,8 +235,12 @@ func TestCopyDoesNotDecide(t *testing.T) {
 		if err := errors.Join(c.nodes[leader].Err(), c.nodes[follower].Err()); err != nil || c.nodes[third].Ready() == nil {
 			t.Fatalf("got the error %v, and the third node has the state %v", err, c.nodes[third].Ready())
 		}
-		c.stop(third)
 		c.checkRefusal(intake.TablesDiffer)
+		for _, i := range []int{leader, follower} { // Nothing could be committed afterward.
+			if err := c.nodes[follower].RemoveMember(context.Background(), c.peers[i].ID, true); !strings.Contains(fmt.Sprint(err), "first remove") {
+				t.Fatalf("removing %s before the third node: got the error %v", c.peers[i].ID, err)
+			}
+		}
 
 		for _, i := range []int{third, leader} { // The operator chooses the follower.
 			if err := c.nodes[follower].RemoveMember(context.Background(), c.peers[i].ID, false); err != nil {
@@ -245,6 +249,7 @@ func TestCopyDoesNotDecide(t *testing.T) {
 		}
 		c.waitStopped(leader)
 		c.stop(leader)
+		c.stop(third)
 		c.leader()
 		time.Sleep(2 * time.Second)
 		c.checkIncident("tables differed;")
@@ -351,7 +356,7 @@ func TestIdleClusterComparesNothing(t *testing.T) {
 	})
 }
 
-// TestChecksumForOlderLeader sends the request of 1.2.0, which takes any checksum for that of its mark.
+// TestChecksumForOlderLeader sends the request of 1.2.0, which must not get the checksum of another mark.
 func TestChecksumForOlderLeader(t *testing.T) {
 	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
 		time.Sleep(3 * time.Second)

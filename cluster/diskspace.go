@@ -65,15 +65,14 @@ func (n *Node) watchDiskSpace(r *raft.Raft) {
 
 // askLeader asks the leader for a survey. The result of this node's own survey counts only if no leader does one.
 func (n *Node) askLeader(full bool) {
+	if full && n.leaderless.Load() != nil { // Otherwise, all keys that wait for the election would get in.
+		n.fullAt.Store(new(time.Now()))
+	}
 	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
 	defer cancel()
 	_, _, err := n.callLeader(ctx, pathLow, nil, time.Second)
-	switch {
-	case err == nil, !full:
-	case errors.As(err, new(*onced.MembershipError)): // A leader of 1.2.0 responds with 404, and relies on its followers.
+	if full && errors.As(err, new(*onced.MembershipError)) { // A leader of 1.2.0 responds with 404, and relies on its followers.
 		n.announceFull()
-	case n.fullAt.Load() != nil: // A full cluster stays full until it has a leader again.
-		n.fullAt.Store(new(time.Now()))
 	}
 }
 

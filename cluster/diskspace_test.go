@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -300,6 +301,25 @@ func TestOlderFollowerFindsClusterFull(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			c.checkFull(leader, full, true)
 			c.checkFull(other, full, true)
+		}
+	})
+}
+
+// TestFullClusterIsFullAtItsStart sends keys while the nodes restart. Those that wait for the election must not all get in.
+func TestFullClusterIsFullAtItsStart(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		disks[0].free.Store(lowSpace)
+		disks[1].free.Store(lowSpace)
+		c.stopAll()
+		for i := range 3 {
+			c.start(i)
+		}
+		time.Sleep(300 * time.Millisecond)
+		for i := range 2 {
+			_, err := c.nodes[i].Reserve(context.Background(), onced.ReserveRequest{ID: id("new"), Fingerprint: "f"})
+			if err == nil || onced.AsProblem(err).Refused != intake.Disk {
+				t.Errorf("%s: got the error %v, want a refusal", c.peers[i].ID, err)
+			}
 		}
 	})
 }

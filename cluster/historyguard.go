@@ -251,7 +251,7 @@ func (g *historyGuard) checkSnapshot(l *leaderCheck, m *raft.InstallSnapshotRequ
 			g.log.Warn("refusing the leader's snapshot, because this node cannot keep a copy of its table", "error", err)
 			return err
 		}
-		g.log.Warn("kept a copy of the table, because the leader cannot prove that its snapshot has all keys of this node; "+
+		g.log.Warn("kept a copy of the table, because the leader's snapshot may lack keys of this node; "+
 			"see docs/backup.md#bring-back-lost-keys", "file", path)
 	}
 	g.history.incoming.Store(nil)

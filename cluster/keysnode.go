@@ -88,7 +88,7 @@ func (h keysNode) CheckIntake() error {
 	if h.n.fullAt.Load() != nil {
 		return intake.Refusal(intake.Disk, fullDetail)
 	}
-	if h.n.incident.Load().IsUndecided() {
+	if h.n.checksums.isUndecided() {
 		return intake.Refusal(intake.TablesDiffer, "the cluster refuses new keys, because the tables of its nodes differ")
 	}
 	return nil

@@ -244,7 +244,8 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 	if remaining == 0 {
 		return onced.MembershipErrorf(http.StatusConflict, "node %s is the last voter and cannot be removed", name)
 	}
-	if force {
+	isUndecided := n.incident.Load().IsUndecided()
+	if force && !isUndecided {
 		return nil
 	}
 	if n.losses.of(m.ID) != nil {
@@ -264,11 +265,16 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 		case r.err != nil || json.Unmarshal(r.body, &state) != nil:
 		case state.Reports(onced.FindingLostEntries) && r.from.ID == m.ID:
 			return refuseHiding(name)
+		case isUndecided && state.AppliedIndex < n.table.Meta().MarkIndex: // It gets no snapshot, so it may never commit the removal.
 		case !state.Reports(onced.FindingLostEntries) && r.from.ID != m.ID:
 			available = append(available, peer.NodeName(r.from.ID))
 		}
 	}
-	if need := remaining/2 + 1; len(available) < need {
+	need := remaining/2 + 1
+	if len(available) < need && isUndecided {
+		return onced.MembershipErrorf(http.StatusConflict, "the tables differ, so first remove the nodes that are down or cannot catch up")
+	}
+	if len(available) < need {
 		slices.Sort(available)
 		return onced.MembershipErrorf(http.StatusConflict, "without %s, %d of the %d remaining voters must be available, "+
 			"but only these respond: %s. Start another one or add a node first, or repeat the call with force",

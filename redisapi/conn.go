@@ -165,7 +165,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	if c.interrupted.Load() { // Otherwise, interrupt may have come before limitTime.
 		return 0, net.ErrClosed
 	}
-	// The rest of the input of a client that is gone is as old as its last commands, however long those have taken.
+	// If the client is gone, its remaining input has also waited during the pause, so readAt must not advance.
 	gone := c.isGone(c.readAt)
 	n, err := c.Conn.Read(p)
 	if !gone {

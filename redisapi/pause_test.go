@@ -121,6 +121,16 @@ func TestAbandonedWrites(t *testing.T) {
 	}
 }
 
+// TestAbandonedLockStillExpires sends the older way to take a lock, whose expiration must not get lost.
+func TestAbandonedLockStillExpires(t *testing.T) {
+	b := newBacklog(t, always)
+	b.other.expect(":1\n", "DEL", "k")
+	b.send(encode("SETNX", "k", "running") + encode("EXPIRE", "k", "300"))
+	b.hangUp(b.Close)
+	b.serve()
+	b.wantLife(300)
+}
+
 func TestAbandonedPipelineKeepsItsResults(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		b := newBacklog(t, always)

@@ -67,7 +67,11 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 	}
 	c.muted = true // A client that has only half-closed the connection would read that its keys are deleted.
 	for i, w := range r.Writes {
-		r.Writes[i].If |= safeguard(w)
+		// A pipeline can set a value and then its first expiration, which is not later than none.
+		setsSameKey := func(earlier onced.ValueWrite) bool { return earlier.Action == onced.SetValue && earlier.Key == w.Key }
+		if safeguard(w) != onced.IfLater || !slices.ContainsFunc(r.Writes[:i], setsSameKey) {
+			r.Writes[i].If |= safeguard(w)
+		}
 	}
 	ctx, cancel := context.WithTimeout(c.server.ctx, abandonedTimeout)
 	defer cancel()

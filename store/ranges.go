@@ -59,7 +59,7 @@ func (t *Table) ReadRange(from []byte) (r replicas.Range, _ error) {
 // readContent returns the state of an item, and its encoding without pointers. An item that cannot be read is a result of
 // the comparison, and no reason to end it.
 func readContent(from source, key, stored []byte, now int64) (state string, content []byte) {
-	id, _ := decodeValueID(key[1:]) // Only a pointer needs it, and leads nowhere without it.
+	id, _ := decodeValueID(key[1:]) // After an error, a pointer cannot be followed, so the item is unreadable.
 	if key[0] == spaceValue {
 		if v, err := follow(from, fsm.DueItem{Value: true, ID: id}, stored, fsm.DecodeValue); err == nil {
 			return "value", v.Append(nil)

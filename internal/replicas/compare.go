@@ -53,7 +53,7 @@ type Reader func(index uint64) (map[string]Range, error)
 //
 // The nodes read at different entries of the log, so a key that is being written looks different. Each round begins after
 // the latest entry of the previous one. With three rounds, each node reads the key both before and after every other
-// node, which is proof for content that never returns. That of a guard can return, so there are more.
+// node. That is enough for a record or a value, which never has the same content twice. A guard can, so there are more rounds.
 const rounds = 8
 
 // Compare compares one range. It returns where the next one begins, or nil after the last one. name returns the

@@ -71,7 +71,7 @@ func (i *Incident) Finding() string {
 	case i == nil:
 		return ""
 	case i.Undecided:
-		return i.String() + ": start each node that is down, which decides it; if one is lost for good, do not replace it, but follow " + Guide
+		return i.String() + ": start each node that is down, which decides it; if that does not help, replace no node, but follow " + Guide
 	}
 	return i.String() + ": keep all data directories, follow " + Guide + ", and then run onced incident clear"
 }

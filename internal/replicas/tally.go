@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -17,9 +16,6 @@ const maxMarks = 3600
 
 // Tally compares the voters' marks with those of a leader. The zero value is ready to use.
 type Tally struct {
-	// Floor is a time before which all voters have agreed, or 0. It stands in for voters that this leader has not compared.
-	Floor onced.Instant
-
 	own       []timedMark          // the oldest first
 	agreed    map[string]timedMark // by voter, its last mark that was equal to the leader's
 	confirmed uint64               // the index of the last mark at which the leader was in the majority
@@ -36,7 +32,7 @@ type Result struct {
 	Majority  *Mark         // what a majority has at the leader's last mark, or nil
 	Outvoted  []string      // the voters that differ from a majority, sorted
 	Undecided bool          // voters differ, and no majority agrees
-	Since     onced.Instant // when those that differ last agreed; 0 if that is unknown
+	Since     onced.Instant // when those that differ last agreed; 0 if this leader has not seen that
 }
 
 // Add records the leader's last mark, which was written after the given time.
@@ -54,15 +50,8 @@ func (t *Tally) Last() uint64 {
 	return t.own[len(t.own)-1].Index
 }
 
-// Agreed returns a time before which all voters have agreed, and whether all of them agree at the last mark.
-func (t *Tally) Agreed(voters []string) (before onced.Instant, all bool) {
-	before, all = onced.MaxInstant, true
-	for _, name := range voters {
-		before = min(before, cmp.Or(t.agreed[name].at, t.Floor))
-		all = all && t.agreed[name].Index == t.Last()
-	}
-	return before, all
-}
+// HasAgreed reports whether a voter has agreed with the leader at its last mark.
+func (t *Tally) HasAgreed(voter string) bool { return t.agreed[voter].Index == t.Last() }
 
 // Count compares the last marks of the voters that have responded, including the leader. voters is the number of all.
 func (t *Tally) Count(reports map[string]Mark, voters int) (r Result) {
@@ -80,7 +69,7 @@ func (t *Tally) Count(reports map[string]Mark, voters int) (r Result) {
 			t.agreed[name] = t.own[i]
 		default:
 			differing = append(differing, name)
-			r.Since = max(r.Since, cmp.Or(t.agreed[name].at, t.Floor))
+			r.Since = max(r.Since, t.agreed[name].at)
 		}
 		votes[m]++
 		if m.Index == t.Last() && 2*votes[m] > voters {

@@ -18,31 +18,28 @@ func TestCount(t *testing.T) {
 		voters int
 		want   Result
 	}{
-		"all agree":                  {reports{"n2": *right, "n3": *right}, 3, Result{Majority: right}},
-		"one is silent":              {reports{"n2": *right}, 3, Result{Majority: right}},
-		"all are silent":             {reports{}, 3, Result{}},
-		"all are behind":             {reports{"n2": {20, 1}, "n3": {10, 1}}, 3, Result{}},
-		"unknown marks":              {reports{"n2": {0, 0}, "n3": {25, 2}}, 3, Result{}},
-		"a single node":              {reports{}, 1, Result{Majority: right}},
-		"a follower is wrong":        {reports{"n2": *right, "n3": *wrong}, 3, Result{right, []string{"n3"}, false, 100}},
-		"the leader is wrong":        {reports{"n2": *wrong, "n3": *wrong}, 3, Result{wrong, []string{"n1"}, false, 200}},
-		"a slow follower is wrong":   {reports{"n2": *right, "n3": {20, 2}}, 3, Result{right, []string{"n3"}, false, 100}},
-		"it was outvoted earlier":    {reports{"n3": {20, 2}}, 3, Result{nil, []string{"n3"}, false, 100}},
-		"the third is silent":        {reports{"n2": *wrong}, 3, Result{Undecided: true, Since: 200}},
-		"the third is behind":        {reports{"n2": *wrong, "n3": {20, 1}}, 3, Result{Undecided: true, Since: 200}},
-		"all differ":                 {reports{"n2": *wrong, "n3": {30, 3}}, 3, Result{Undecided: true, Since: 200}},
-		"two against two":            {reports{"n2": *wrong, "n3": *wrong, "n4": *right}, 4, Result{Undecided: true, Since: 200}},
-		"a new voter uses the floor": {reports{"n2": *right, "n4": *wrong}, 3, Result{right, []string{"n4"}, false, 50}},
+		"all agree":                {reports{"n2": *right, "n3": *right}, 3, Result{Majority: right}},
+		"one is silent":            {reports{"n2": *right}, 3, Result{Majority: right}},
+		"all are silent":           {reports{}, 3, Result{}},
+		"all are behind":           {reports{"n2": {20, 1}, "n3": {10, 1}}, 3, Result{}},
+		"unknown marks":            {reports{"n2": {0, 0}, "n3": {25, 2}}, 3, Result{}},
+		"a single node":            {reports{}, 1, Result{Majority: right}},
+		"a follower is wrong":      {reports{"n2": *right, "n3": *wrong}, 3, Result{right, []string{"n3"}, false, 100}},
+		"the leader is wrong":      {reports{"n2": *wrong, "n3": *wrong}, 3, Result{wrong, []string{"n1"}, false, 200}},
+		"a slow follower is wrong": {reports{"n2": *right, "n3": {20, 2}}, 3, Result{right, []string{"n3"}, false, 100}},
+		"it was outvoted earlier":  {reports{"n3": {20, 2}}, 3, Result{nil, []string{"n3"}, false, 100}},
+		"the third is silent":      {reports{"n2": *wrong}, 3, Result{Undecided: true, Since: 200}},
+		"the third is behind":      {reports{"n2": *wrong, "n3": {20, 1}}, 3, Result{Undecided: true, Since: 200}},
+		"all differ":               {reports{"n2": *wrong, "n3": {30, 3}}, 3, Result{Undecided: true, Since: 200}},
+		"two against two":          {reports{"n2": *wrong, "n3": *wrong, "n4": *right}, 4, Result{Undecided: true, Since: 200}},
+		"a new voter is wrong":     {reports{"n2": *right, "n4": *wrong}, 3, Result{right, []string{"n4"}, false, 0}},
 	} {
-		tally := Tally{Floor: 50}
+		tally := Tally{}
 		tally.Add(Mark{10, 1}, 100)
 		tally.Count(reports{"n1": {10, 1}, "n2": {10, 1}, "n3": {10, 1}}, 3)
 		tally.Add(Mark{20, 1}, 200)
 		tally.Count(reports{"n1": {20, 1}, "n2": {20, 1}}, 3)
 		tally.Add(*right, 300)
-		if before, all := tally.Agreed([]string{"n1", "n2", "n3"}); before != 100 || all {
-			t.Errorf("%s: Agreed returned %d, %t", name, before, all)
-		}
 		c.others["n1"] = *right
 		if got := tally.Count(c.others, c.voters); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
