@@ -40,7 +40,8 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.addProblem("%s and %s cannot connect, because their cluster secrets or authorities differ, or a certificate is invalid: "+
 				"restart no other node, and see docs/rotation.md#if-a-step-is-wrong", s.NodeID, m.ID)
 		case !majority, m.Reports(FindingLostEntries): // checkCluster or checkFindings has already reported it.
-		case s.anyReports(FindingMovedNode): // It may be running elsewhere, so a replacement would do harm.
+		case s.anyReports(FindingMovedNode), s.anyReports(FindingTablesDiffer):
+			// A replacement would do harm, because the node may be running elsewhere, or have the only intact table.
 			s.addProblem("%s does not respond at %s", m.ID, m.Address)
 		case m.NotReady != "":
 			s.addProblem("%s is down, and a node without its data is running at its address: a replacement takes a minute; "+

@@ -36,6 +36,8 @@ func TestAssess(t *testing.T) {
 		{"all is well", member("n1", "leader"), member("n2", "follower"), Healthy, nil, "", nil},
 		{"from an older release", member("n1", "leader"), Member{ID: "n2", Role: "follower", Voter: true}, Healthy, nil, "", nil},
 		{"one is down", member("n1", "leader"), member("n2", "down"), Degraded, []string{"n2 is down: start it again"}, "", nil},
+		{"one is down, and tables differ", member("n1", "leader", func(m *Member) { m.Findings = []Finding{{FindingTablesDiffer, "so"}} }),
+			member("n2", "down"), Degraded, []string{"so", "n2 does not respond"}, "", nil},
 		{"the leader is down", member("n1", "down"), member("n2", "follower"), Degraded, []string{"there is no leader: ", "n1 is down: "}, "", nil},
 		{"two are down", member("n1", "down"), member("n2", "down"), NoMajority, []string{"protected requests are refused, because n3 cannot reach n1 and n2: "}, "", nil},
 		{"not ready", member("n1", "leader"), member("n2", "follower", func(m *Member) { m.NotReady = "so" }), Degraded, []string{"n2 is not ready: so"}, "", nil},

@@ -258,20 +258,44 @@ func TestCopyDoesNotDecide(t *testing.T) {
 	})
 }
 
-// TestOutvotedNodeKeepsItsTable outvotes the only intact node, which is then restarted until it gets a copy of the others.
+// outvoteIntactNode makes two nodes lose the same row, as if one had a copy of the other. It returns the third, which has stopped.
+func (c *virtualCluster) outvoteIntactNode() int {
+	c.t.Helper()
+	leader := c.leader()
+	copied, intact := (leader+1)%3, (leader+2)%3
+	write(c.t, c.nodes[leader], "lost")
+	c.waitEqualTables()
+	for _, i := range []int{leader, copied} {
+		if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	c.checkReserve(leader, "lost", "")
+	c.checkOutvoted(intact)
+	return intact
+}
+
+// TestReplacementJoinsDamagedMajority replaces a node of a young cluster. If it applied the whole log, it would be outvoted too.
+func TestReplacementJoinsDamagedMajority(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		i := c.outvoteIntactNode()
+		time.Sleep(2 * time.Second)
+		if err := c.nodes[c.leader()].RemoveMember(context.Background(), c.peers[i].ID, false); err != nil {
+			t.Fatal(err)
+		}
+		c.dirs[i] += "-new"
+		c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.Replace = cfg.NodeID })
+		c.start(i)
+		c.waitReady()
+		c.checkRefusal("")
+		c.waitEqualTables()
+	})
+}
+
+// TestOutvotedNodeKeepsItsTable restarts the only intact node when it needs a copy of the others.
 func TestOutvotedNodeKeepsItsTable(t *testing.T) {
 	inVirtualTime(t, shortLog, func(c *virtualCluster) {
-		leader := c.leader()
-		copied, intact := (leader+1)%3, (leader+2)%3
-		write(t, c.nodes[leader], "lost")
-		c.waitEqualTables()
-		for _, i := range []int{leader, copied} {
-			if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
-				t.Fatal(err)
-			}
-		}
-		c.checkReserve(leader, "lost", "")
-		c.checkOutvoted(intact)
+		intact := c.outvoteIntactNode()
 		c.compactLogs()
 		c.start(intact)
 		c.waitReady()

@@ -77,6 +77,9 @@ func TestCompareFindsStoredDamage(t *testing.T) {
 				t.Errorf("got the difference %+v", d)
 			}
 		}
+		if record, err := c.nodes[0].Get(context.Background(), onced.GetRequest{ID: id("k0125")}); err != nil || string(record.Response.Body) != "dond" {
+			t.Errorf("the damaged node has the record %+v, %v", record, err)
+		}
 		time.Sleep(5 * time.Second)
 		c.checkIncident("") // It only reports.
 		c.checkRefusal("")

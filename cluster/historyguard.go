@@ -243,9 +243,7 @@ func (g *historyGuard) checkSnapshot(l *leaderCheck, m *raft.InstallSnapshotRequ
 	}
 	table := g.history.dir.Table()
 	replaces := table.Applied() < m.LastLogIndex && table.Meta().ClusterID != ""
-	incident := g.incident()
-	isDisputed := incident.IsUndecided() || (incident != nil && slices.Contains(incident.Outvoted, g.nodeID))
-	if replaces && (isDisputed || !reply.Committed.Contain(own)) {
+	if replaces && (g.incident().Disputes(g.nodeID) || !reply.Committed.Contain(own)) {
 		path, err := g.history.dir.KeepTable()
 		if err != nil {
 			g.log.Warn("refusing the leader's snapshot, because this node cannot keep a copy of its table", "error", err)

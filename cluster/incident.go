@@ -58,3 +58,13 @@ func (n *Node) ClearIncident(ctx context.Context) (string, error) {
 	}
 	return incident.String(), n.writeIncident(ctx, nil)
 }
+
+// endReplays deletes the log's first entry after a majority has decided an incident, so that new members get a snapshot.
+// By applying the whole log, they would build an intact table, and stop at the verdict of a damaged majority.
+func (u *upkeep) endReplays() error {
+	first, err := u.dir.Logs().FirstIndex()
+	if incident := u.incident(); first != 1 || incident == nil || incident.Disputes(u.nodeID) {
+		return err
+	}
+	return u.trimLog(1)
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )
 
@@ -38,6 +39,7 @@ type upkeep struct {
 	fail         func(error)
 	caughtUp     func() bool
 	hasLeftRaft  func() bool
+	incident     func() *replicas.Incident
 	appliedIndex func() uint64
 	takeSnapshot func() error
 	deleteLog    func(through uint64) error // keeps the entries that a member needs to catch up
@@ -55,7 +57,7 @@ type upkeep struct {
 func newUpkeep(n *Node) *upkeep {
 	u := &upkeep{
 		ctx: n.ctx, nodeID: n.cfg.NodeID, dir: n.dir, table: n.table, findings: n.findings, log: n.log, wall: n.cfg.Wall,
-		fail: n.fail, caughtUp: n.caughtUp.Load, hasLeftRaft: n.hasLeftRaft,
+		fail: n.fail, caughtUp: n.caughtUp.Load, hasLeftRaft: n.hasLeftRaft, incident: n.incident.Load,
 		appliedIndex: func() uint64 { return n.applier.index.load() },
 		takeSnapshot: func() error { return n.takeSnapshot(n.raft.Load()) },
 		deleteLog:    func(through uint64) error { return n.laggards.Logs(n.dir.Logs()).DeleteRange(0, through) },
@@ -117,6 +119,8 @@ func (u *upkeep) keepFiles() {
 			err = u.purge(true)
 		case !u.wall().Before(next) || next.Sub(u.wall()) > purgeInterval: // The clock can have been set back.
 			err = u.purge(false)
+		default:
+			err = u.endReplays()
 		}
 		u.reportUpkeep(cmp.Or(err, errKeys))
 	})

@@ -182,10 +182,12 @@ func (g *guide) changeMembers() {
 
 // distrustTable replaces a node as if its table differed. The tests of e2e/cluster damage one.
 func (g *guide) distrustTable() {
+	g.run(1, "onced export", "in total", "export", "export n2.jsonl --nodes "+g.nodes[2].API)
 	g.run(1, "onced compare", "on n1, n2, n3. Keys that differ: 0")
-	g.run(1, "onced keys get --stale", "completed", "--stale", "--stale --tenant acme --nodes "+g.nodes[2].API+" order-42")
 	g.run(1, "onced members remove --reason 'its table", "n2")
 	g.nodes[2].Exit(g.t)
+	g.run(1, "onced keys forget", "", "forget", "forget --tenant acme lost")
+	g.run(1, "onced import jsonl lost.jsonl", "1 added", "lost.jsonl", "n2.jsonl")
 	if dir := g.on(2, "/var/lib/onced"); os.Rename(dir, dir+".distrusted") != nil {
 		g.t.Fatalf("cannot move %s aside", dir)
 	}

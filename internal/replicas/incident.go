@@ -27,6 +27,11 @@ type Incident struct {
 // IsUndecided reports whether there is an incident that no majority has decided.
 func (i *Incident) IsUndecided() bool { return i != nil && i.Undecided }
 
+// Disputes reports whether a node may have another table than the leader.
+func (i *Incident) Disputes(node string) bool {
+	return i != nil && (i.Undecided || slices.Contains(i.Outvoted, node))
+}
+
 // With returns the incident after a result, or nil if that changes nothing. i is nil if there is no incident.
 // Only a majority ends an undecided one, because silence decides nothing.
 func (i *Incident) With(r Result, now onced.Instant) *Incident {

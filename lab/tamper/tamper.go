@@ -4,6 +4,7 @@
 package tamper
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"reflect"
@@ -28,7 +29,7 @@ func LoseRow(n *cluster.Node, id onced.ID) error {
 	return err
 }
 
-// FlipBit changes the last bit of a completed key's response, which must be small enough to be stored in its row.
+// FlipBit changes the last bit in the body of a completed key's response, which must be small enough to be stored in its row.
 func FlipBit(n *cluster.Node, id onced.ID) error {
 	db := database(n)
 	keys, stored, err := find(db, id)
@@ -39,7 +40,11 @@ func FlipBit(n *cluster.Node, id onced.ID) error {
 	if err != nil {
 		return err
 	}
-	row.Response[len(row.Response)-1] ^= 1
+	response, err := fsm.DecodeResponse(row.Response)
+	if err != nil {
+		return err
+	}
+	row.Response[bytes.LastIndex(row.Response, response.Body)+len(response.Body)-1] ^= 1
 	return db.Set(keys[len(keys)-1], row.Append(nil), pebble.NoSync)
 }
 
