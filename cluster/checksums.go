@@ -99,16 +99,16 @@ func (c *checksums) callVoters(ctx context.Context, voters []raft.Server, mark u
 	n := c.node
 	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.ElectionTimeout)
 	defer cancel()
-	var undecidedMark uint64
-	if n.incident.Load().IsUndecided() {
-		undecidedMark = mark
+	called, undecidedMark := voters, uint64(0)
+	if n.incident.Load().IsUndecided() { // Learners must refuse new keys too.
+		called, undecidedMark = n.otherMembers(), mark
 	}
-	replies := n.callAll(ctx, voters, pathChecksum, appendVarints(nil, mark, n.servingTerm.Load(), undecidedMark))
+	replies := n.callAll(ctx, called, pathChecksum, appendVarints(nil, mark, n.servingTerm.Load(), undecidedMark))
 	reports := map[string]replicas.Mark{}
-	for range voters {
+	for range called {
 		r := <-replies
 		checksum, size := protowire.ConsumeFixed64(r.body)
-		if r.err != nil || size < 0 {
+		if r.err != nil || size < 0 || !slices.Contains(voters, r.from) {
 			continue
 		}
 		report := replicas.Mark{Index: mark, Checksum: checksum}

@@ -141,6 +141,9 @@ func TestWrongNodeIsOutvoted(t *testing.T) {
 				c.checkIncident("the majority outvoted " + c.peers[wrong].ID + ";")
 				c.checkRefusal("")
 				period := regexp.MustCompile(`from (\S+) to (\S+) are`).FindStringSubmatch(c.incident(intact))
+				if period == nil {
+					t.Fatalf("got no period in %q", c.incident(intact))
+				}
 				from, _ := time.Parse(time.RFC3339, period[1])
 				to, _ := time.Parse(time.RFC3339, period[2])
 				if from.After(damaged) || to.Before(stopped.Add(-20*time.Millisecond)) || to.Sub(from) > 6*time.Second {
@@ -255,6 +258,49 @@ func TestCopyDoesNotDecide(t *testing.T) {
 		c.checkIncident("tables differed;")
 		c.checkRefusal("")
 		c.checkReserve(follower, "lost", "replayed")
+	})
+}
+
+// TestReplacementDoesNotDecide replaces the third node, whose successor needs a copy of the leader's table.
+func TestReplacementDoesNotDecide(t *testing.T) {
+	inVirtualTime(t, shortLog, func(c *virtualCluster) {
+		_, _, third := c.splitWithoutThird()
+		c.compactLogs()
+		c.dirs[third] += "-new"
+		c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.Replace = cfg.NodeID })
+		c.start(third)
+		time.Sleep(90 * time.Second)
+		c.checkRefusal(intake.TablesDiffer)
+	})
+}
+
+// TestRemovalNeedsNodesThatCanCatchUp has four of five nodes disagree. One of them falls behind after the last mark.
+func TestRemovalNeedsNodesThatCanCatchUp(t *testing.T) {
+	withVirtualNodes(t, 5, shortLog, func(c *virtualCluster) {
+		leader := c.leader()
+		copied, behind, down := (leader+1)%5, (leader+2)%5, (leader+3)%5
+		write(t, c.nodes[leader], "lost")
+		c.waitEqualTables()
+		c.stop(down)
+		for _, i := range []int{leader, copied} {
+			if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := c.nodes[leader].Reserve(context.Background(), onced.ReserveRequest{ID: id("lost"), Fingerprint: "f"}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second)
+		c.stop(behind)
+		c.compactLogs()
+		c.start(behind)
+		time.Sleep(20 * time.Second)
+		if err := c.nodes[leader].RemoveMember(context.Background(), c.peers[copied].ID, false); !strings.Contains(fmt.Sprint(err), "first remove") {
+			t.Errorf("removing a node that each commit needs: got the error %v", err)
+		}
+		if err := c.nodes[leader].RemoveMember(context.Background(), c.peers[down].ID, false); err != nil {
+			t.Error(err)
+		}
 	})
 }
 

@@ -65,7 +65,9 @@ func (n *Node) watchDiskSpace(r *raft.Raft) {
 
 // askLeader asks the leader for a survey. The result of this node's own survey counts only if no leader does one.
 func (n *Node) askLeader(full bool) {
-	if full && n.leaderless.Load() != nil { // Otherwise, all keys that wait for the election would get in.
+	// Without a leader, a cluster that was full or that starts on full disks must not admit the keys that wait for the election.
+	mayBeFull := n.fullAt.Load() != nil || !n.caughtUp.Load()
+	if full && mayBeFull && n.leaderless.Load() != nil {
 		n.fullAt.Store(new(time.Now()))
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, time.Second)

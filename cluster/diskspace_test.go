@@ -323,3 +323,17 @@ func TestFullClusterIsFullAtItsStart(t *testing.T) {
 		}
 	})
 }
+
+// TestLowFollowerLosesLeader leaves a low follower without a leader, while the other two nodes have room.
+func TestLowFollowerLosesLeader(t *testing.T) {
+	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
+		leader, low, _ := c.leaderAndFollowers()
+		disks[low].free.Store(lowSpace)
+		time.Sleep(3 * time.Second)
+		c.net.Cut(c.peers[leader].ID, c.peers[low].ID)
+		time.Sleep(8 * time.Second)
+		if findings := c.nodes[low].Findings(); len(findings) > 0 {
+			t.Errorf("the follower reports %v", findings)
+		}
+	})
+}

@@ -248,13 +248,14 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 	if force && !isUndecided {
 		return nil
 	}
-	if n.losses.of(m.ID) != nil {
+	if !force && n.losses.of(m.ID) != nil {
 		return refuseHiding(name)
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, responseTimeout)
 	defer cancel()
 	others := n.otherVoters()
 	replies := n.callAll(ctx, others, pathState, nil)
+	first, _ := n.dir.Logs().FirstIndex() // It cannot fail.
 	var available []string
 	if m.ID != n.serverID {
 		available = append(available, n.cfg.NodeID)
@@ -263,9 +264,9 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 		var state memberState
 		switch r := <-replies; {
 		case r.err != nil || json.Unmarshal(r.body, &state) != nil:
-		case state.Reports(onced.FindingLostEntries) && r.from.ID == m.ID:
+		case !force && state.Reports(onced.FindingLostEntries) && r.from.ID == m.ID:
 			return refuseHiding(name)
-		case isUndecided && state.AppliedIndex < n.table.Meta().MarkIndex: // It gets no snapshot, so it may never commit the removal.
+		case isUndecided && state.AppliedIndex < first: // It needs a snapshot and gets none, so it cannot commit the removal.
 		case !state.Reports(onced.FindingLostEntries) && r.from.ID != m.ID:
 			available = append(available, peer.NodeName(r.from.ID))
 		}

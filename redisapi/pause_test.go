@@ -121,14 +121,19 @@ func TestAbandonedWrites(t *testing.T) {
 	}
 }
 
-// TestAbandonedLockStillExpires sends the older way to take a lock, whose expiration must not get lost.
+// TestAbandonedLockStillExpires sends the older way to take a lock, whose expiration must reach the lock, but no result.
 func TestAbandonedLockStillExpires(t *testing.T) {
-	b := newBacklog(t, always)
-	b.other.expect(":1\n", "DEL", "k")
-	b.send(encode("SETNX", "k", "running") + encode("EXPIRE", "k", "300"))
-	b.hangUp(b.Close)
-	b.serve()
-	b.wantLife(300)
+	for _, hasResult := range []bool{false, true} {
+		b, want := newBacklog(t, always), int64(86400)
+		if !hasResult {
+			b.other.expect(":1\n", "DEL", "k")
+			want = 300
+		}
+		b.send(encode("SETNX", "k", "running") + encode("EXPIRE", "k", "300"))
+		b.hangUp(b.Close)
+		b.serve()
+		b.wantLife(want)
+	}
 }
 
 func TestAbandonedPipelineKeepsItsResults(t *testing.T) {

@@ -67,11 +67,15 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 	}
 	c.muted = true // A client that has only half-closed the connection would read that its keys are deleted.
 	for i, w := range r.Writes {
-		// A pipeline can set a value and then its first expiration, which is not later than none.
-		setsSameKey := func(earlier onced.ValueWrite) bool { return earlier.Action == onced.SetValue && earlier.Key == w.Key }
-		if safeguard(w) != onced.IfLater || !slices.ContainsFunc(r.Writes[:i], setsSameKey) {
-			r.Writes[i].If |= safeguard(w)
+		condition := safeguard(w)
+		setsEndlessValue := func(earlier onced.ValueWrite) bool {
+			return earlier.Action == onced.SetValue && earlier.Key == w.Key && earlier.Expiry == onced.ExpiryTime{}
 		}
+		// A pipeline can set a value and then its first expiration, which IfLater would refuse.
+		if condition == onced.IfLater && slices.ContainsFunc(r.Writes[:i], setsEndlessValue) {
+			condition = onced.IfNeverExpires
+		}
+		r.Writes[i].If |= condition
 	}
 	ctx, cancel := context.WithTimeout(c.server.ctx, abandonedTimeout)
 	defer cancel()
