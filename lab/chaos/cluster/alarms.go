@@ -26,9 +26,13 @@ func isJustified(kind onced.FindingKind) bool {
 func statusAlarms(s onced.ClusterStatus) (alarms []string) {
 	faulty := onced.ClusterStatus{ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, CommitIndex: s.CommitIndex}
 	for _, m := range s.Members {
+		hasIncident := m.Reports(onced.FindingTablesDiffer)
 		m.MemberInfo = onced.MemberInfo{
 			DiskFreeBytes: m.DiskFreeBytes, DiskMinBytes: m.DiskMinBytes,
 			Findings: slices.DeleteFunc(slices.Clone(m.Findings), func(f onced.Finding) bool { return !isJustified(f.Kind) }),
+		}
+		if hasIncident { // It changes the advice about members that are down. Its own text remains an alarm.
+			m.Findings = append(m.Findings, onced.Finding{Kind: onced.FindingTablesDiffer})
 		}
 		faulty.Members = append(faulty.Members, m)
 	}
