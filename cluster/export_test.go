@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync/atomic"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -111,8 +112,9 @@ func (n *Node) CommitIndex() uint64 { return n.raft.Load().CommitIndex() }
 // Findings returns the node's own findings.
 func (n *Node) Findings() []onced.Finding { return n.findings.List() }
 
-// DelayTable makes the node apply entries that much later than the others. The node must be idle.
+// DelayTable makes the node apply entries that much later than the others. It works only in virtual time.
 func (n *Node) DelayTable(d time.Duration) {
+	synctest.Wait() // until the applier is idle
 	n.applier.caughtUp = func() bool {
 		sleep(n.ctx, time.Until(time.UnixMilli(n.table.Meta().Clock).Add(d)))
 		return true
