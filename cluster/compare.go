@@ -30,12 +30,31 @@ type rangeRequest struct {
 	Index uint64 `json:"index"` // the table must have this log entry
 }
 
+// position is the content of a comparison's cursor.
+type position struct {
+	From    []byte   `json:"from"`
+	Total   int      `json:"total"`   // as counted for the first range
+	Without []string `json:"without"` // the members that have failed to respond, and are not asked again
+}
+
+// parsePosition decodes a cursor. "" is the beginning of the table.
+func parsePosition(cursor string) (at position, _ error) {
+	if cursor == "" {
+		return at, nil
+	}
+	data, err := base64.RawURLEncoding.DecodeString(cursor)
+	if err != nil || json.Unmarshal(data, &at) != nil {
+		return at, onced.Problemf(onced.CodeInvalidRequest, "the cursor %.80q is not from a comparison", cursor)
+	}
+	return at, nil
+}
+
 // CompareTables compares what the members store in one short range of keys. The cursor is "" or that of the previous page.
-// It needs no leader, and changes nothing. The error is a problem.
+// It needs no leader, and changes nothing. Its errors are *onced.Problem.
 func (n *Node) CompareTables(ctx context.Context, cursor string) (replicas.Page, error) {
-	var at replicas.Cursor
-	if data, err := base64.RawURLEncoding.DecodeString(cursor); cursor != "" && (err != nil || json.Unmarshal(data, &at) != nil) {
-		return replicas.Page{}, onced.Problemf(onced.CodeInvalidRequest, "the cursor %.80q is not from a comparison", cursor)
+	at, err := parsePosition(cursor)
+	if err != nil {
+		return replicas.Page{}, err
 	}
 	read := func(index uint64) (map[string]replicas.Range, error) { return n.readRanges(ctx, &at, index) }
 	page, end, err := replicas.Compare(read, n.applier.index.load(), nameKey)
@@ -43,19 +62,21 @@ func (n *Node) CompareTables(ctx context.Context, cursor string) (replicas.Page,
 		return page, keys.Unavailable(err)
 	}
 	page.LeftOut = append([]string{}, at.Without...)
-	if at.From = end; end != nil {
-		data, _ := json.Marshal(at) // It cannot fail.
+	page.Total = max(page.Total, at.Total)
+	if end != nil {
+		data, _ := json.Marshal(position{From: end, Total: page.Total, Without: at.Without}) // It cannot fail.
 		page.NextCursor = base64.RawURLEncoding.EncodeToString(data)
 	}
 	return page, nil
 }
 
 // readRanges reads a range on each member, and adds those that fail to the cursor.
-func (n *Node) readRanges(ctx context.Context, at *replicas.Cursor, index uint64) (map[string]replicas.Range, error) {
+func (n *Node) readRanges(ctx context.Context, at *position, index uint64) (map[string]replicas.Range, error) {
 	callCtx, cancel := context.WithTimeout(ctx, rangeTimeout)
 	defer cancel()
 	request, _ := json.Marshal(rangeRequest{at.From, index}) // It cannot fail.
-	others := slices.DeleteFunc(n.otherMembers(), func(m raft.Server) bool { return slices.Contains(at.Without, peer.NodeName(m.ID)) })
+	isLeftOut := func(m raft.Server) bool { return slices.Contains(at.Without, peer.NodeName(m.ID)) }
+	others := slices.DeleteFunc(n.otherMembers(), isLeftOut)
 	replies := n.callAll(callCtx, others, pathRange, request)
 	ranges := map[string]replicas.Range{}
 	add := func(name string, body []byte, err error) {
@@ -98,7 +119,7 @@ func (n *Node) handleRange(ctx context.Context, body []byte) ([]byte, error) {
 	return json.Marshal(r)
 }
 
-// nameKey names a key of the table as the commands for keys do.
+// nameKey returns the tenant, the scope, and the key that onced keys shows for a key of the table.
 func nameKey(key []byte) replicas.Difference {
 	id, isValue := store.NameKey(key)
 	if isValue {

@@ -24,8 +24,10 @@ const (
 // other nodes. from is nil or the End of a range.
 func (t *Table) ReadRange(from []byte) (r replicas.Range, _ error) {
 	err := t.use(func(d *db) (err error) {
-		if r.Total, err = d.countKeys(); err != nil {
-			return err
+		if from == nil { // Counting reads a key for each tenant, and every account can be a tenant.
+			if r.Total, err = d.countKeys(); err != nil {
+				return err
+			}
 		}
 		s := d.NewSnapshot()
 		defer func() { err = errors.Join(err, s.Close()) }()

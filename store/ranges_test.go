@@ -92,6 +92,17 @@ func TestRangesReportUnreadableItems(t *testing.T) {
 	}
 }
 
+// TestOnlyFirstRangeCountsKeys guards against a scan of all tenants for each range.
+func TestOnlyFirstRangeCountsKeys(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	commit(t, table, 1, func(tx *Tx) { tx.PutCounts("t", fsm.Counts{Keys: 7}) })
+	first, errFirst := table.ReadRange(nil)
+	later, errLater := table.ReadRange([]byte{spaceRow})
+	if first.Total != 7 || later.Total != 0 || errFirst != nil || errLater != nil {
+		t.Errorf("got the totals %d and %d, and the errors %v and %v", first.Total, later.Total, errFirst, errLater)
+	}
+}
+
 func TestRangeOfLargeResponsesIsShort(t *testing.T) {
 	table := mustOpenMem(t, vfs.NewMem()).Table()
 	commit(t, table, 1, func(tx *Tx) {

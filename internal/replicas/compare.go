@@ -12,7 +12,7 @@ type Range struct {
 	Index uint64 `json:"index"` // the last log entry in the table
 	Items []Item `json:"items"`
 	End   []byte `json:"end"`   // the first key after the range; nil at the end of the table
-	Total int    `json:"total"` // about how many items the whole table has
+	Total int    `json:"total"` // about how many items the whole table has; only in the first range
 }
 
 // Item is a record, a guard, or a value.
@@ -20,12 +20,6 @@ type Item struct {
 	Key      []byte `json:"k"` // in the table
 	State    string `json:"s"`
 	Checksum uint64 `json:"c"` // of the content, however it is stored
-}
-
-// Cursor is the position of a comparison.
-type Cursor struct {
-	From    []byte   `json:"from"`
-	Without []string `json:"without"` // the members that have failed to respond, and are not asked again
 }
 
 // Page is the result for one range. It is the response of GET /v1/cluster/comparison.
