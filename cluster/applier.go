@@ -35,7 +35,7 @@ type applier struct {
 	restored func(replaced bool)              // is called after Restore; set before Raft starts
 	mark     atomic.Pointer[store.CommitMark] // nil while no node runs
 
-	loadIncident func() // is called when the table may have another incident
+	loadIncident func() // is called after the incident in the table may have changed
 
 	appliedAt atomic.Pointer[time.Time] // of the last write
 	index     appliedIndex
@@ -57,7 +57,8 @@ var _ raft.BatchingFSM = (*applier)(nil)
 func newApplier(
 	dir *store.Dir, c *clock.Clock, w *watch.Watchers, log *slog.Logger, fatal func(error), caughtUp func() bool,
 ) *applier {
-	a := &applier{dir: dir, table: dir.Table(), clock: c, watchers: w, log: log, fatal: fatal, caughtUp: caughtUp, loadIncident: func() {}}
+	a := &applier{dir: dir, table: dir.Table(), clock: c, watchers: w, log: log, fatal: fatal, caughtUp: caughtUp}
+	a.loadIncident = func() {} // Commands that work offline report no incident.
 	a.skipUntil = a.table.Applied()
 	a.index.store(a.skipUntil)
 	a.leases.reset()

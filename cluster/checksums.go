@@ -58,7 +58,9 @@ func (c *checksums) compareOnce(ctx context.Context, tally *replicas.Tally) erro
 	began := onced.Instant(n.table.Meta().Clock)
 	// While an incident is undecided, the mark stays the same, so that a slow voter reaches it and decides.
 	isStale := n.applier.written.Load() >= tally.Last() && !incident.IsUndecided()
-	if start := time.Now(); tally.Last() == 0 || (isStale && start.After(c.nextMark)) {
+	start := time.Now()
+	isDue := isStale && start.After(c.nextMark)
+	if isDue || tally.Last() == 0 {
 		if err := n.writeCommand(ctx, &command.Command{Kind: &command.Command_ChecksumMark{}}); err != nil {
 			return err
 		}

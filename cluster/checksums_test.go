@@ -44,14 +44,30 @@ func (c *virtualCluster) compactLogs() {
 	}
 }
 
+// loseRow makes the nodes lose the completed key "lost".
+func (c *virtualCluster) loseRow(nodes ...int) {
+	c.t.Helper()
+	for _, i := range nodes {
+		if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+// startReplacement starts a node with an empty directory in the place of node i.
+func (c *virtualCluster) startReplacement(i int) {
+	c.t.Helper()
+	c.dirs[i] += "-new"
+	c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.Replace = cfg.NodeID })
+	c.start(i)
+}
+
 // loseAndRetry makes node i lose a completed key, and retries that key through it. It returns the time of the retry.
 func (c *virtualCluster) loseAndRetry(i int) time.Time {
 	c.t.Helper()
 	write(c.t, c.nodes[c.leader()], "lost")
 	time.Sleep(2500 * time.Millisecond)
-	if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
-		c.t.Fatal(err)
-	}
+	c.loseRow(i)
 	if _, err := c.nodes[i].Reserve(context.Background(), onced.ReserveRequest{ID: id("lost"), Fingerprint: "f"}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -68,7 +84,8 @@ func (c *virtualCluster) incident(i int) string {
 	return ""
 }
 
-// checkIncident verifies that the finding of each running node contains want. "" means that there is none.
+// checkIncident verifies that each running node reports an incident whose text contains want.
+// If want is empty, no node may report one.
 func (c *virtualCluster) checkIncident(want string) {
 	c.t.Helper()
 	for i, n := range c.nodes {
@@ -266,9 +283,7 @@ func TestReplacementDoesNotDecide(t *testing.T) {
 	inVirtualTime(t, shortLog, func(c *virtualCluster) {
 		_, _, third := c.splitWithoutThird()
 		c.compactLogs()
-		c.dirs[third] += "-new"
-		c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.Replace = cfg.NodeID })
-		c.start(third)
+		c.startReplacement(third)
 		time.Sleep(90 * time.Second)
 		c.checkRefusal(intake.TablesDiffer)
 	})
@@ -282,11 +297,7 @@ func TestRemovalNeedsNodesThatCanCatchUp(t *testing.T) {
 		write(t, c.nodes[leader], "lost")
 		c.waitEqualTables()
 		c.stop(down)
-		for _, i := range []int{leader, copied} {
-			if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
-				t.Fatal(err)
-			}
-		}
+		c.loseRow(leader, copied)
 		if _, err := c.nodes[leader].Reserve(context.Background(), onced.ReserveRequest{ID: id("lost"), Fingerprint: "f"}); err != nil {
 			t.Fatal(err)
 		}
@@ -311,11 +322,7 @@ func (c *virtualCluster) outvoteIntactNode() int {
 	copied, intact := (leader+1)%3, (leader+2)%3
 	write(c.t, c.nodes[leader], "lost")
 	c.waitEqualTables()
-	for _, i := range []int{leader, copied} {
-		if err := tamper.LoseRow(c.nodes[i], id("lost")); err != nil {
-			c.t.Fatal(err)
-		}
-	}
+	c.loseRow(leader, copied)
 	c.checkReserve(leader, "lost", "")
 	c.checkOutvoted(intact)
 	return intact
@@ -329,9 +336,7 @@ func TestReplacementJoinsDamagedMajority(t *testing.T) {
 		if err := c.nodes[c.leader()].RemoveMember(context.Background(), c.peers[i].ID, false); err != nil {
 			t.Fatal(err)
 		}
-		c.dirs[i] += "-new"
-		c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.Replace = cfg.NodeID })
-		c.start(i)
+		c.startReplacement(i)
 		c.waitReady()
 		c.checkRefusal("")
 		c.waitEqualTables()
@@ -359,9 +364,7 @@ func TestSlowFollowerIsCompared(t *testing.T) {
 		leader, slow := c.leader(), c.follower()
 		write(t, c.nodes[leader], "lost")
 		time.Sleep(2 * time.Second)
-		if err := tamper.LoseRow(c.nodes[slow], id("lost")); err != nil {
-			t.Fatal(err)
-		}
+		c.loseRow(slow)
 		c.nodes[slow].DelayTable(5 * time.Second)
 		retry := onced.ReserveRequest{ID: id("lost"), Fingerprint: "other"} // A replay would not use the log.
 		if _, err := c.nodes[leader].Reserve(context.Background(), retry); err == nil {

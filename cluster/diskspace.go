@@ -63,7 +63,8 @@ func (n *Node) watchDiskSpace(r *raft.Raft) {
 	})
 }
 
-// askLeader asks the leader for a survey. The result of this node's own survey counts only if no leader does one.
+// askLeader asks the leader for a survey. full is the result of this node's own survey, which counts only if there is
+// no leader, or if the leader runs 1.2.0.
 func (n *Node) askLeader(full bool) {
 	// Without a leader, a cluster that was full or that starts on full disks must not admit the keys that wait for the election.
 	mayBeFull := n.fullAt.Load() != nil || !n.caughtUp.Load()
@@ -73,7 +74,9 @@ func (n *Node) askLeader(full bool) {
 	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
 	defer cancel()
 	_, _, err := n.callLeader(ctx, pathLow, nil, time.Second)
-	if full && errors.As(err, new(*onced.MembershipError)) { // A leader of 1.2.0 responds with 404, and relies on its followers.
+	// A leader of 1.2.0 responds with 404, and relies on its followers.
+	isOldLeader := errors.As(err, new(*onced.MembershipError))
+	if full && isOldLeader {
 		n.announceFull()
 	}
 }

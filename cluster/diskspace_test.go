@@ -238,7 +238,7 @@ func TestFullClusterWaitsForItsFormerLeader(t *testing.T) {
 	})
 }
 
-// olderLink lacks the call that release 1.2.0 does not know.
+// olderLink does not serve /cluster/low, like a node of release 1.2.0.
 type olderLink struct{ peer.Link }
 
 func (l olderLink) Handle(path string, h peer.Handler) {

@@ -39,7 +39,8 @@ func (n *Node) writeIncident(ctx context.Context, incident *replicas.Incident) e
 		write.Action = onced.SetValue
 		write.Data, _ = json.Marshal(incident) // It cannot fail.
 	}
-	_, err := n.WriteValues(ctx, onced.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []onced.ValueWrite{write}})
+	request := onced.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []onced.ValueWrite{write}}
+	_, err := n.WriteValues(ctx, request)
 	return err
 }
 

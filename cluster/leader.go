@@ -81,7 +81,10 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 		n.awaitLaterLeader(ctx, term)
 		supersede()
 	})
-	for _, task := range []func(context.Context){n.removeExpired, n.checksums.compare, n.promoteLearners, n.updateAddress, n.raiseLevel, n.upkeep.agreeOnKey, n.openGapsForLosses} {
+	for _, task := range []func(context.Context){
+		n.removeExpired, n.checksums.compare, n.promoteLearners, n.updateAddress,
+		n.raiseLevel, n.upkeep.agreeOnKey, n.openGapsForLosses,
+	} {
 		tasks.Go(func() { task(ctx) })
 	}
 	tasks.Go(func() { n.checkClock(ctx, term) })

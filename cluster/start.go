@@ -134,8 +134,9 @@ func (c Config) openPort(serverID, addr, advertise string) (*peer.Port, error) {
 // assemble creates the node's components.
 func (n *Node) assemble() error {
 	n.applier = newApplier(n.dir, n.clock, n.watchers, n.log, n.fail, n.caughtUp.Load)
-	n.applier.loadIncident, n.checksums.node = n.loadIncident, n
+	n.applier.loadIncident = n.loadIncident
 	n.loadIncident()
+	n.checksums.node = n
 	n.prepareCatchUp()
 	guard, err := n.newGuard()
 	if err != nil {

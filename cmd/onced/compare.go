@@ -45,7 +45,8 @@ func (c *compareCommand) Run(a *cli.App) error {
 			}
 			compared += page.Compared
 			differences += len(page.Differences)
-			if cursor = page.NextCursor; cursor == "" {
+			cursor = page.NextCursor
+			if cursor == "" {
 				return nil
 			}
 			bar.Step(compared, max(page.Total, compared+1))

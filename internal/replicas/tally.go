@@ -27,7 +27,7 @@ type timedMark struct {
 	at onced.Instant
 }
 
-// Result is what the reports of the voters show.
+// Result says whether the voters agree, and which of them differ.
 type Result struct {
 	Majority  *Mark         // what a majority has at the leader's last mark, or nil
 	Outvoted  []string      // the voters that differ from a majority, sorted
@@ -53,7 +53,8 @@ func (t *Tally) Last() uint64 {
 // HasAgreed reports whether a voter has agreed with the leader at its last mark.
 func (t *Tally) HasAgreed(voter string) bool { return t.agreed[voter].Index == t.Last() }
 
-// Count compares the last marks of the voters that have responded, including the leader. voters is the number of all.
+// Count compares the last marks of the voters that have responded, including the leader. voters also counts those that
+// have not.
 func (t *Tally) Count(reports map[string]Mark, voters int) (r Result) {
 	if t.agreed == nil {
 		t.agreed = map[string]timedMark{}

@@ -88,7 +88,10 @@ func ParseExportCursor(cursor string) (from []byte, _ error) {
 
 // ExportPage returns the page for the results of store.Table.Export. meta must be read after them.
 func ExportPage(items []onced.Item, next []byte, meta fsm.Meta) onced.ExportResult {
-	page := onced.ExportResult{Items: slices.DeleteFunc(items, staysInCluster), NextCursor: base64.RawURLEncoding.EncodeToString(next)}
+	page := onced.ExportResult{
+		Items:      slices.DeleteFunc(items, staysInCluster),
+		NextCursor: base64.RawURLEncoding.EncodeToString(next),
+	}
 	if next == nil {
 		page.Routes = fsm.ExportRoutes(meta)
 	}

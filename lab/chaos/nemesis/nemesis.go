@@ -92,7 +92,7 @@ func (n *Nemesis) Run(ctx context.Context, h *history.History) (found []check.Vi
 }
 
 // RunBetween injects each of the faults for the time between rounds, until one fails. It returns the number of injections.
-// The cluster must be healthy, and no client may work.
+// The cluster must be healthy, and all clients must be stopped.
 func (n *Nemesis) RunBetween(ctx context.Context) (injected int, found []check.Violation) {
 	for _, f := range n.Between {
 		n.between++
@@ -182,8 +182,8 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 	return p, found
 }
 
-// recover restarts the nodes that have ended, replaces those that cannot start with their damaged
-// files or cannot read them, and waits until all nodes are ready.
+// recover restarts the nodes that have ended, and waits until all nodes are ready. It replaces a node
+// that cannot start or read its table because of damaged files.
 func (n *Nemesis) recover(ctx context.Context) error {
 	if err := n.Cluster.Start(); err != nil {
 		return err

@@ -22,7 +22,7 @@ import (
 
 const (
 	tamperTenant = "tampered"
-	// agreeTime lets the leader compare the checksums of all nodes, which gives the period in doubt its start.
+	// agreeTime is the wait before the damage. The period in doubt has a start only if the leader has seen the nodes agree.
 	agreeTime = 2500 * time.Millisecond
 	// outvoteTimeout is how long a node may run with a wrong checksum. The leader compares each second.
 	outvoteTimeout = 5 * time.Second
