@@ -39,7 +39,7 @@ type commands struct {
 
 	Status   statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Doctor   doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
-	Compare  compareCommand     `cmd:"" group:"Operate a cluster" help:"List the keys that the nodes do not store alike. It changes nothing."`
+	Compare  compareCommand     `cmd:"" group:"Operate a cluster" help:"List the keys that differ between the nodes. It changes nothing."`
 	Incident incidentCommand    `cmd:"" group:"Operate a cluster" help:"Clear an incident."`
 	Keys     keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Routes   routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`

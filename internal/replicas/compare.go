@@ -32,7 +32,7 @@ type Page struct {
 	NextCursor  string       `json:"next_cursor,omitempty"`
 }
 
-// Difference is a key that the nodes do not store alike.
+// Difference is a key that differs between the nodes.
 type Difference struct {
 	Tenant string            `json:"tenant"`
 	Scope  string            `json:"scope"`
