@@ -15,7 +15,13 @@ const (
 	ballastPieces = 4
 	// slackBytes stay free for the small writes that do not call makeRoom, such as directories and Raft's vote.
 	slackBytes = 1 << 20
-	btrfsMagic = 0x9123683e // the type that statfs reports
+)
+
+// The types that statfs reports.
+const (
+	btrfsMagic = 0x9123683e
+	ext4Magic  = 0xef53
+	xfsMagic   = 0x58465342
 )
 
 // ballast is disk space that a node sets aside, because expiring keys takes space before it frees any. It is released in
@@ -37,6 +43,15 @@ func (b *ballast) nextPath() string {
 	return b.files.path(fmt.Sprint("ballast-", b.pieces, tmpSuffix))
 }
 
+// fileSystem returns the type of the data directory's file system, or 0 if it is not known.
+func (b *ballast) fileSystem() uint32 {
+	var disk syscall.Statfs_t
+	if b != nil && b.files.FS == vfs.Default {
+		_ = syscall.Statfs(b.files.root, &disk)
+	}
+	return uint32(disk.Type)
+}
+
 // KeepBallast sets aside a third of the disk, but at most 64 MiB, for when the disk is full. A node calls it regularly, to
 // take back what writes have used. It does nothing with Options.FS.
 //
@@ -52,9 +67,7 @@ func (d *Dir) KeepBallast() (Space, error) {
 	size := min(s.Total/3, maxBallast) / ballastPieces
 	// Leave room for the writes in progress, plus the size of one piece for later writes.
 	need := 2 * size
-	var disk syscall.Statfs_t
-	_ = syscall.Statfs(b.files.root, &disk) // Space has just made the same call.
-	if uint32(disk.Type) == btrfsMagic {
+	if b.fileSystem() == btrfsMagic {
 		// btrfs reports new pieces as free for up to 30 seconds, and needs space even to overwrite a file. So the free space
 		// must hold the whole ballast, and as much again for later writes.
 		need *= ballastPieces

@@ -69,6 +69,23 @@ func (f files) writeFile(path string, fill func(io.Writer) error) error {
 	return nil
 }
 
+// writeInSteps is like writeFile, but sends each step to the disk, because one large sync would delay those of other files.
+func (f files) writeInSteps(path string, size, step int64, write func(to io.Writer, n int64) error) error {
+	return f.writeFile(path, func(to io.Writer) error {
+		for written := int64(0); written < size; written += step {
+			if file, ok := to.(vfs.File); ok && written > 0 {
+				if _, err := file.SyncTo(written); err != nil {
+					return err
+				}
+			}
+			if err := write(to, min(step, size-written)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 // syncDir makes the names in a directory durable.
 func (f files) syncDir(path string) error {
 	dir, err := f.OpenDir(path)

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -39,13 +40,15 @@ type LogStore struct {
 	snapshot    func() uint64 // returns the index of the newest snapshot
 	size        logSize
 	cache       logCache
+	spare       spare
+	closing     atomic.Bool
+	background  sync.WaitGroup // the calls of removeSegments and writeSpare; they are added while writes is held
 
-	writes   chanMutex      // held while the log is changed, until the change is durable
-	sequence uint64         // of the next frame
-	encoded  []byte         // buffer for the entries of a frame
-	sealed   []byte         // buffer for the data of an encrypted entry
-	buffer   []byte         // buffer for an encoded frame
-	removals sync.WaitGroup // the calls of removeSegments in progress; takeUnused adds them
+	writes   chanMutex // held while the log is changed, until the change is durable
+	sequence uint64    // of the next frame
+	encoded  []byte    // buffer for the entries of a frame
+	sealed   []byte    // buffer for the data of an encrypted entry
+	buffer   []byte    // buffer for an encoded frame
 
 	mu       sync.RWMutex // guards the fields below; they change only while writes is held
 	closed   bool
@@ -76,6 +79,7 @@ func openLog(f files, segmentSize int64, snapshot func() uint64) (*LogStore, err
 	if err := l.open(); err != nil {
 		return nil, fmt.Errorf("opening %s: %w", f.path(logDir), errors.Join(err, l.close()))
 	}
+	l.prepareSpare()
 	return l, nil
 }
 
@@ -404,13 +408,16 @@ func (l *LogStore) writeFrame(f frame, written func()) error {
 // addSegment creates a segment and then seals the current one. After a crash between the two steps, load removes the
 // new segment.
 func (l *LogStore) addSegment(frame int64) error {
-	next, err := l.files.createSegment(l.current().number+1, segmentStart{l.sequence + 1, l.bounds}, l.segmentSize, frame)
+	number := l.current().number + 1
+	l.takeSpare(number)
+	next, err := l.files.createSegment(number, segmentStart{l.sequence + 1, l.bounds}, l.segmentSize, frame)
 	if err != nil {
 		return err
 	}
 	if err := l.writeFrame(sealFrame, func() {}); err != nil {
 		return errors.Join(err, next.file.Close())
 	}
+	l.prepareSpare()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.segments = append(l.segments, next)
@@ -449,7 +456,7 @@ func (l *LogStore) takeUnused() []*segment {
 	defer l.mu.Unlock()
 	unused := l.segments[:n]
 	l.segments = l.segments[n:]
-	l.removals.Add(1)
+	l.background.Add(1)
 	return unused
 }
 
@@ -459,7 +466,7 @@ func (l *LogStore) removeSegments(unused []*segment) error {
 	if len(unused) == 0 {
 		return nil
 	}
-	defer l.removals.Done()
+	defer l.background.Done()
 	for _, s := range unused {
 		err := l.files.guard.do("removing old entries of Raft's log", func() error {
 			return errors.Join(s.file.Close(), l.files.Remove(l.files.path(logDir, segmentName(s.number))))
@@ -478,9 +485,11 @@ func (l *LogStore) BytesAfter(index uint64) int64 { return l.size.after(index) }
 // TrailingLogs setting, which is a number of entries.
 func (l *LogStore) TrailingFor(bytes int64) uint64 { return l.size.trailing(bytes) }
 
-// close waits for a write or a removal in flight.
+// close waits for the writes and removals in flight. It removes the spare, so that copies of the directory do not grow.
 func (l *LogStore) close() error {
-	defer l.removals.Wait()
+	l.closing.Store(true)
+	defer l.removeSpare()
+	defer l.background.Wait()
 	l.writes.Lock()
 	defer l.writes.Unlock()
 	l.mu.Lock()

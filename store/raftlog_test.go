@@ -465,6 +465,10 @@ func TestLogPowerLoss(t *testing.T) {
 			now = after
 		}
 		store := func(first, last, term uint64, size int) {
+			if first%5 == 0 && !l.spare.ready { // Some segments come from a spare.
+				call(now, l.writeSpare)
+				l.spare.ready = true
+			}
 			entries := makeEntries(first, last, term, size)
 			if l.covered > 0 && len(now) > 0 && now[0].Index < l.covered {
 				now = slices.Clone(now)

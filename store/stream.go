@@ -289,24 +289,14 @@ func (f files) unpack(r io.Reader, dir string) error {
 	return f.syncDir(dir)
 }
 
-// unpackFile durably writes a file in steps. Other files can fill the disk in the meantime, and one large sync would delay
-// theirs.
+// unpackFile durably writes a file. It checks the space for each step, because other files can fill the disk in the meantime.
 func (f files) unpackFile(path string, content io.Reader, size int64) error {
-	const step = 1 << 20
-	return f.writeFile(path, func(to io.Writer) error {
-		for written := int64(0); written < size; written += step {
-			n := min(step, size-written)
-			if err := f.reserveSpace(n); err != nil {
-				return err
-			}
-			if file, ok := to.(vfs.File); ok && written > 0 {
-				if _, err := file.SyncTo(written); err != nil {
-					return err
-				}
-			}
-			if _, err := io.CopyN(to, content, n); err != nil {
-				return streamError(err)
-			}
+	return f.writeInSteps(path, size, 1<<20, func(to io.Writer, n int64) error {
+		if err := f.reserveSpace(n); err != nil {
+			return err
+		}
+		if _, err := io.CopyN(to, content, n); err != nil {
+			return streamError(err)
 		}
 		return nil
 	})

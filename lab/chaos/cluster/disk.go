@@ -80,7 +80,7 @@ const (
 
 // files are the patterns of the files of each part.
 var files = map[Part][]string{
-	Log:       {"raft/log/*"},
+	Log:       {"raft/log/*.log"},
 	Table:     {"table-*/*.sst", "table-*/MANIFEST*", "CURRENT"},
 	Snapshots: {"snapshots/*/meta.json", "snapshots/*/state"},
 }
