@@ -1,7 +1,7 @@
 // Command bench compares onced with other stores that services use for idempotency keys: etcd,
 // Redis, and PostgreSQL. Start it with lab/bench/run. docs/internals/benchmark.md describes the
 // method. With the argument apps, it measures what protection costs an application. With overload,
-// it measures a cluster that receives more than it can handle.
+// it measures a cluster that receives more than it can handle. With month, it measures a large table.
 //
 // The systems run one at a time and take turns, so that other load on the machine affects all of
 // them equally.
@@ -41,6 +41,8 @@ func main() {
 		err = runApps(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == "overload":
 		err = runOverload(ctx, os.Args[2:])
+	case len(os.Args) > 1 && os.Args[1] == "month":
+		err = runMonth(ctx, os.Args[2:])
 	default:
 		err = run(ctx, os.Args[1:])
 	}

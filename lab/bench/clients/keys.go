@@ -40,6 +40,12 @@ func (k Keys) Keep(retention time.Duration) Keys {
 	return k
 }
 
+// From returns the same kind of keys, but those of data.
+func (k Keys) From(data load.Data) Keys {
+	k.data = data
+	return k
+}
+
 // Key returns key i.
 func (k Keys) Key(i int) string { return k.data.Key(i) }
 

@@ -1,0 +1,103 @@
+package month
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/onced/onced/lab/bench/clients"
+	"github.com/onced/onced/lab/bench/system"
+	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/lab/nodes"
+)
+
+// node is a cluster of one node, whose table has a history.
+type node struct {
+	*nodes.Node
+	cluster *nodes.Cluster
+}
+
+// cacheBytes returns the default cache_size of a machine with the memory that docs/performance.md advises.
+func cacheBytes(keys int) int64 { return (512<<20 + 12*int64(keys)) * 45 / 100 }
+
+// newNode returns a stopped node in a directory below o.Dir. It fills the table, unless an earlier run has done so.
+func (o Options) newNode(ctx context.Context, name string, h history) (*node, error) {
+	dir := filepath.Join(o.Dir, name)
+	cluster, err := nodes.New(nodes.Options{Binary: o.Binary, Dir: dir, Count: 1, Configure: func(n *nodes.Node) {
+		n.Settings["cache_size"] = fmt.Sprintf("%dMiB", cacheBytes(h.keys)>>20)
+	}})
+	if err != nil {
+		return nil, err
+	}
+	n := &node{cluster.Nodes[0], cluster}
+	if _, err := os.Stat(n.Data); !errors.Is(err, fs.ErrNotExist) {
+		return n, err
+	}
+	return n, h.fill(ctx, n.Node, o.Progress)
+}
+
+// start starts the node, and returns the time until it has served a pair.
+func (n *node) start(ctx context.Context) (time.Duration, error) {
+	began := time.Now()
+	if err := n.Start(); err != nil {
+		return 0, err
+	}
+	if err := n.cluster.WaitReady(ctx, n.Node); err != nil {
+		return 0, err
+	}
+	_, err := n.run(ctx, load.Options{Callers: 1, Count: 1}, newKeys().Pair)
+	return time.Since(began), err
+}
+
+// remove kills all nodes of the cluster, and removes their files.
+func (n *node) remove() error {
+	n.cluster.Kill()
+	return os.RemoveAll(filepath.Dir(n.Data))
+}
+
+// dropPageCache removes the node's files from the kernel's memory, as a restart of the machine would.
+func (n *node) dropPageCache() error {
+	return filepath.WalkDir(n.Data, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		return errors.Join(file.Sync(), unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED), file.Close())
+	})
+}
+
+// settle waits until the node has finished its work in the background, and returns its usage.
+func (n *node) settle(ctx context.Context) (system.Usage, error) {
+	const interval = 500 * time.Millisecond
+	before, err := system.UsageOf(n.PID())
+	for err == nil && load.Sleep(ctx, interval) == nil {
+		var now system.Usage
+		if now, err = system.UsageOf(n.PID()); now.CPU-before.CPU <= interval/20 {
+			return now, err
+		}
+		before = now
+	}
+	return before, errors.Join(err, ctx.Err())
+}
+
+func newKeys() clients.Keys { return clients.NewKeys(responseBytes).Keep(month) }
+
+// run runs an operation at the node. It returns an error if any call fails.
+func (n *node) run(ctx context.Context, o load.Options, operate func(*clients.Client, int) error) (load.Result, error) {
+	group := clients.New([]string{"http://" + n.API}, o.Callers, callTimeout)
+	defer group.Close()
+	result := load.Run(ctx, o, func(_ context.Context, caller, i int) error { return operate(group[caller], i) })
+	if result.Failed() > 0 {
+		return result, fmt.Errorf("%d operations succeeded, %d failed: %w", result.Latency.Count(), result.Failed(), result.LastError)
+	}
+	return result, nil
+}
