@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/internal/apps"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/testenv"
@@ -23,6 +24,7 @@ type appsCommand struct {
 	apps.Options
 	names            []string
 	memory           int
+	disks            disks.Options
 	commit, out, dir string
 }
 
@@ -39,6 +41,7 @@ func parseApps(args []string) (*appsCommand, error) {
 	f.IntVar(&c.memory, "memory", 0, "instead of comparing, send this number of `requests`, and print the application's memory")
 	f.StringVar(&c.out, "out", "bench-results", "`directory` for apps.md and apps.json")
 	f.StringVar(&c.dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
+	c.disks.AddFlags(f)
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
@@ -67,13 +70,16 @@ func (c *appsCommand) validate() error {
 	case c.memory > 0 && slices.Contains(c.names, apps.Gateway):
 		return errors.New("--memory measures a middleware; select express, fastapi, or flask with --only")
 	}
-	return nil
+	return c.disks.Validate()
 }
 
 // runApps measures what protection costs an application.
 func runApps(ctx context.Context, args []string) error {
 	c, err := parseApps(args)
 	if err != nil {
+		return err
+	}
+	if err := disks.Isolate(c.disks); err != nil {
 		return err
 	}
 	if c.dir, err = filepath.Abs(c.dir); err != nil { // the build and the applications have other working directories
@@ -84,6 +90,10 @@ func runApps(ctx context.Context, args []string) error {
 		return err
 	}
 	defer os.RemoveAll(scratch)
+	if c.Disks, err = disks.NewPool(c.disks, scratch); err != nil {
+		return err
+	}
+	defer c.Disks.Close()
 	if c.commit != "" {
 		c.Baseline = filepath.Join(scratch, "baseline")
 		if err := apps.ExtractClients(ctx, c.commit, c.Baseline); err != nil {
@@ -104,7 +114,7 @@ func runApps(ctx context.Context, args []string) error {
 		} else {
 			err = c.compare(ctx, name, reports)
 		}
-		if err != nil {
+		if err := errors.Join(err, c.Disks.UnmountAll()); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
@@ -113,7 +123,7 @@ func runApps(ctx context.Context, args []string) error {
 
 // compare measures an application, prints its report, and saves it with the earlier reports.
 func (c *appsCommand) compare(ctx context.Context, name string, reports map[string]*report.Report) error {
-	machine, err := describeMachine(c.Dir, 0)
+	machine, err := describeMachine(c.Dir, c.Disks, 0)
 	if err != nil {
 		return err
 	}

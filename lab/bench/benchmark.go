@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
 )
@@ -28,6 +29,9 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if err := disks.Isolate(o.disks); err != nil {
+		return err
+	}
 	if err := delaySyncs(o.syncDelay); err != nil {
 		return err
 	}
@@ -43,6 +47,10 @@ func run(ctx context.Context, args []string) error {
 	if err := b.build(ctx); err != nil {
 		return err
 	}
+	if b.programs.Disks, err = disks.NewPool(o.disks, b.scratch); err != nil {
+		return err
+	}
+	defer b.programs.Disks.Close()
 	if err := b.describe(); err != nil {
 		return err
 	}
@@ -115,6 +123,9 @@ func (b *benchmark) measure(ctx context.Context, t turn) {
 		if err := s.Close(); err != nil {
 			r.fail(ctx, "stopping", err)
 		}
+	}
+	if err := programs.Disks.UnmountAll(); err != nil {
+		r.fail(ctx, "stopping", err)
 	}
 }
 

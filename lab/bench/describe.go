@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,12 +13,13 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
 )
 
 // describe adds the machine, the settings, and the versions to the report.
 func (b *benchmark) describe() error {
-	machine, err := describeMachine(b.scratch, b.syncDelay)
+	machine, err := describeMachine(b.scratch, b.programs.Disks, b.syncDelay)
 	if err != nil {
 		return err
 	}
@@ -42,17 +44,29 @@ func (b *benchmark) describe() error {
 }
 
 // describeMachine returns the date, the CPUs, and the speed of the disk that contains dir.
-func describeMachine(dir string, syncDelay time.Duration) ([]string, error) {
+// If there is a pool, it describes one of its disks instead.
+func describeMachine(dir string, pool *disks.Pool, syncDelay time.Duration) ([]string, error) {
+	if pool != nil {
+		dir = filepath.Join(dir, "probe")
+	}
+	if err := pool.Mount(dir); err != nil {
+		return nil, err
+	}
 	sync, err := syncTime(dir)
+	err = errors.Join(err, pool.Unmount(dir))
 	if err != nil {
 		return nil, fmt.Errorf("measuring a disk sync: %w", err)
 	}
 	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease")
-	return []string{
+	lines := []string{
 		time.Now().UTC().Format("2006-01-02 15:04 UTC"),
 		fmt.Sprintf("%d CPUs%s, Linux %s, %s", runtime.NumCPU(), cpuModel(), strings.TrimSpace(string(kernel)), runtime.Version()),
-		fmt.Sprintf("Disk sync: %.2f ms (median for writes of 4 KiB), including a delay of %s", milliseconds(sync), syncDelay),
-	}, nil
+	}
+	if pool != nil {
+		lines = append(lines, "File system: "+pool.String())
+	}
+	const format = "Disk sync: %.2f ms (median for writes of 4 KiB), including a delay of %s"
+	return append(lines, fmt.Sprintf(format, milliseconds(sync), syncDelay)), nil
 }
 
 // cpuModel returns the model of the CPU in parentheses, or "" if the kernel does not report it.

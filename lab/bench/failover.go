@@ -40,15 +40,15 @@ func (r *workloadRun) cutOff(ctx context.Context) error {
 	}
 	network := &relays{closed: make(chan struct{})}
 	defer network.close()
-	var listening error
+	var preparing error
 	measured := r.system.Cluster.Nodes[0]
 	cluster, err := nodes.New(nodes.Options{Binary: measured.Args[0], Dir: dir, Count: 3, Configure: func(n *nodes.Node) {
 		n.Env = measured.Env
 		addr, err := nodes.FreeAddr()
 		n.Settings["cluster_addr"], n.Settings["cluster_advertise"] = addr, n.Peer
-		listening = errors.Join(listening, err, network.listen(n.Peer, n.Name, addr))
+		preparing = errors.Join(preparing, err, network.listen(n.Peer, n.Name, addr), r.programs.Disks.Mount(n.Data))
 	}})
-	if err := errors.Join(err, listening); err != nil {
+	if err := errors.Join(err, preparing); err != nil {
 		return err
 	}
 	defer cluster.Kill()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/lab/bench/clients"
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/frontend/redis"
 	"github.com/onced/onced/lab/bench/system"
 )
@@ -28,6 +29,7 @@ type options struct {
 	pipelines                           int
 	large                               bool
 	baseline                            string
+	disks                               disks.Options
 	goMaxProcs                          int
 	out, dir                            string
 }
@@ -94,6 +96,7 @@ func parse(args []string) (o options, err error) {
 	f.IntVar(&o.goMaxProcs, "gomaxprocs", 0, "GOMAXPROCS of each onced, etcd, and raft server; 0 selects Go's default")
 	f.StringVar(&o.out, "out", "bench-results", "`directory` for results.md and results.json")
 	f.StringVar(&o.dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
+	o.disks.AddFlags(f)
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -157,7 +160,7 @@ func (o options) validate() error {
 			return fmt.Errorf("--%s is too small; use at least %v", c.flag, c.least)
 		}
 	}
-	return nil
+	return o.disks.Validate()
 }
 
 // durationWith returns how long a measurement of pairs lasts.

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/internal/apps"
 	"github.com/onced/onced/lab/bench/internal/overload"
 	"github.com/onced/onced/lab/bench/report"
@@ -26,6 +27,7 @@ type overloadCommand struct {
 	entries                       []string
 	runs                          int
 	binary, baseline, commit, out string
+	disks                         disks.Options
 }
 
 func parseOverload(args []string) (*overloadCommand, error) {
@@ -43,6 +45,7 @@ func parseOverload(args []string) (*overloadCommand, error) {
 	f.IntVar(&c.Connections, "connections", 8000, "most open requests; further arrivals are reported as unsent")
 	f.StringVar(&c.out, "out", "bench-results", "`directory` for overload.md and overload.json")
 	f.StringVar(&c.Dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
+	c.disks.AddFlags(f)
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
@@ -76,13 +79,16 @@ func (c *overloadCommand) validate() error {
 	case c.baseline != "" && c.commit != "":
 		return errors.New("use either --baseline or --baseline-commit")
 	}
-	return nil
+	return c.disks.Validate()
 }
 
 // runOverload measures a cluster that receives more than it can handle.
 func runOverload(ctx context.Context, args []string) error {
 	c, err := parseOverload(args)
 	if err != nil {
+		return err
+	}
+	if err := disks.Isolate(c.disks); err != nil {
 		return err
 	}
 	if c.Dir, err = filepath.Abs(c.Dir); err != nil { // the builds have other working directories
@@ -92,12 +98,16 @@ func runOverload(ctx context.Context, args []string) error {
 		return err
 	}
 	defer os.RemoveAll(c.Dir)
+	if c.Disks, err = disks.NewPool(c.disks, c.Dir); err != nil {
+		return err
+	}
+	defer c.Disks.Close()
 	if err := c.build(ctx); err != nil {
 		return err
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // each collection scans the stacks of thousands of callers
 	r := &report.Report{}
-	if r.Info, err = describeMachine(c.Dir, 0); err != nil {
+	if r.Info, err = describeMachine(c.Dir, c.Disks, 0); err != nil {
 		return err
 	}
 	r.Info = append(r.Info, fmt.Sprintf("Runs: %d of %s, with at most %d connections", c.runs, c.Duration, c.Connections))

@@ -46,6 +46,7 @@ func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--short 1ms": "--short is too small", "--growth-keys 10": "at least 3000", "--workloads pair": "unknown workload",
 		"--sync-delay -1ms": "--sync-delay is too small", "--quick --targets": "either", "--callers 1 16": `unexpected argument "16"`,
+		"--fs btrfs": "use ext4 or xfs", "--fs ext4 --fs-size 2": "--fs-size is too small",
 	} {
 		if _, err := parse(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)

@@ -87,6 +87,9 @@ func (r *workloadRun) replace(ctx context.Context, name string) error {
 	if err := old.Stop(nodes.StopTimeout); err != nil {
 		return err
 	}
+	if err := r.programs.Disks.Unmount(old.Data); err != nil { // the new node gets this disk, formatted in advance
+		return err
+	}
 	start := time.Now()
 	n, err := r.system.Replace(ctx, old)
 	if err != nil {

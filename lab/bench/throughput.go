@@ -66,9 +66,12 @@ func (r *workloadRun) addPairs(name string, result load.Result, keys clients.Key
 
 func (r *workloadRun) fixedRate(ctx context.Context) error {
 	keys := clients.NewKeys(responseBytes) // they stay, because those of the fill expire at this rate
-	result, err := r.run(ctx, load.Options{Callers: 128, Duration: r.rateDuration(), Rate: r.rate}, keys.Pair)
+	result, work, err := r.countDiskWork(func() (load.Result, error) {
+		return r.run(ctx, load.Options{Callers: 128, Duration: r.rateDuration(), Rate: r.rate}, keys.Pair)
+	})
 	if err == nil {
 		r.addPairs(rateName(r.rate), result, keys)
+		r.addDiskWork(rateName(r.rate), result, work)
 	}
 	return err
 }
@@ -82,11 +85,14 @@ func (r *workloadRun) pairs(ctx context.Context) error {
 	for _, callers := range order {
 		o := load.Options{Callers: callers, Duration: r.durationWith(callers)}
 		keys := r.expiring(clients.NewKeys(responseBytes), o.Duration)
-		result, err := r.throughput(pairsName(callers), 1, func() (load.Result, error) { return r.run(ctx, o, keys.Pair) })
+		result, work, err := r.countDiskWork(func() (load.Result, error) {
+			return r.throughput(pairsName(callers), 1, func() (load.Result, error) { return r.run(ctx, o, keys.Pair) })
+		})
 		if err != nil {
 			return err
 		}
 		r.addPairs(pairsName(callers), result, keys)
+		r.addDiskWork(pairsName(callers), result, work)
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ check_site() {
 }
 
 check_bench() {
-	local -r selected=(. ./frontend/... ./report ./system ./clients ./internal/...)
+	local -r selected=(. ./frontend/... ./report ./system ./disks ./clients ./internal/...)
 	cd lab/bench || return
 	go list -deps "${selected[@]}" >/dev/null || skip_check 'the Go modules of lab/bench cannot be downloaded'
 	go vet "${selected[@]}" && go_test "${selected[@]}" || return

@@ -2,7 +2,6 @@ package system
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -29,8 +28,24 @@ func startFrontend(o Options, program, kind, target string) (*System, error) {
 	return s, s.frontend.Start()
 }
 
-// addStore starts a process that stores data in a directory.
+// addStore creates a directory, and starts a process that stores data in it.
 func (s *System) addStore(o Options, name, dir string, command ...string) error {
+	if err := o.makeDataDir(dir); err != nil {
+		return err
+	}
+	return s.startStore(o, name, dir, command...)
+}
+
+// makeDataDir creates the data directory of a server, on a disk of its own if there are any.
+func (o Options) makeDataDir(dir string) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return o.Disks.Mount(dir)
+}
+
+// startStore starts a process that stores data in an existing directory.
+func (s *System) startStore(o Options, name, dir string, command ...string) error {
 	p := &nodes.Process{Args: command, Env: o.env(), Log: filepath.Join(o.Dir, name+".log")}
 	s.stores, s.Data = append(s.stores, p), append(s.Data, dir)
 	return p.Start()
@@ -76,7 +91,7 @@ func startRedis(o Options) (*System, error) {
 		if i > 0 {
 			args = append(args, "--replicaof", "127.0.0.1", port(addrs[0]))
 		}
-		if err := errors.Join(os.Mkdir(dir, 0o755), s.addStore(o, name, dir, args...)); err != nil {
+		if err := s.addStore(o, name, dir, args...); err != nil {
 			return s, err
 		}
 	}
@@ -132,6 +147,10 @@ func startPostgres(ctx context.Context, o Options) (*System, error) {
 	if err != nil {
 		return nil, err
 	}
+	dir := filepath.Join(o.Dir, "data")
+	if err := o.makeDataDir(dir); err != nil {
+		return nil, err
+	}
 	prefix, err := asPostgres(o.Dir)
 	if err != nil {
 		return nil, err
@@ -140,7 +159,6 @@ func startPostgres(ctx context.Context, o Options) (*System, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir := filepath.Join(o.Dir, "data")
 	args := slices.Concat(prefix, []string{
 		filepath.Join(programs, "initdb"), "-D", dir, "-U", "bench", "-A", "trust", "-E", "UTF8", "--locale=C",
 	})
@@ -159,7 +177,7 @@ func startPostgres(ctx context.Context, o Options) (*System, error) {
 		"-c", "listen_addresses=127.0.0.1", "-c", "unix_socket_directories=",
 		"-c", "synchronous_commit=on", "-c", "fsync=on", "-c", "max_connections=100",
 	})
-	return s, s.addStore(o, "postgres", dir, server...)
+	return s, s.startStore(o, "postgres", dir, server...)
 }
 
 // postgresPrograms returns the directory of PostgreSQL's programs, which Debian does not add to the
@@ -176,7 +194,7 @@ func postgresPrograms() (string, error) {
 }
 
 // asPostgres returns a prefix for commands that must not run as root, and makes the user postgres
-// the owner of dir. The prefix is empty if this process does not run as root.
+// the owner of dir and its contents. The prefix is empty if this process does not run as root.
 func asPostgres(dir string) ([]string, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
@@ -185,7 +203,7 @@ func asPostgres(dir string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the user postgres is %w", ErrUnavailable)
 	}
-	if out, err := exec.Command("chown", u.Uid+":"+u.Gid, dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("chown", "-R", u.Uid+":"+u.Gid, dir).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("chown %s: %w: %s", dir, err, out)
 	}
 	return []string{"setpriv", "--reuid", u.Uid, "--regid", u.Gid, "--clear-groups", "--pdeathsig", "KILL", "--"}, nil

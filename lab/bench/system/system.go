@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/nodes"
 )
 
@@ -60,15 +61,19 @@ type Options struct {
 	// GoMaxProcs is the GOMAXPROCS of each server that is written in Go. 0 selects Go's default. It
 	// does not apply to separate frontends.
 	GoMaxProcs int
+	// Disks provides a file system for the data of each server. It may be nil. The caller unmounts them after Close.
+	Disks *disks.Pool
 
 	keyFile string // the encryption_key_file of onced, or ""
 }
 
 // configure sets what all nodes of onced share.
-func (o Options) configure(n *nodes.Node) {
-	if n.Env = o.env(); o.keyFile != "" {
+func (s *System) configure(o Options, n *nodes.Node) {
+	n.Env = o.env()
+	if o.keyFile != "" {
 		n.Settings["encryption_key_file"] = o.keyFile
 	}
+	s.mountErr = errors.Join(s.mountErr, o.Disks.Mount(n.Data))
 }
 
 // env returns environment variables for a server.
@@ -93,6 +98,7 @@ type System struct {
 	provider *nodes.Process   // only for onced
 	frontend *nodes.Process   // nil for onced and raft, whose nodes serve the calls
 	stores   []*nodes.Process // the other systems' stores
+	mountErr error            // of configure, whose caller accepts no error
 }
 
 // Start starts a system and waits until it is ready. Close it even after an error, unless it is
@@ -145,7 +151,7 @@ func startOnced(o Options, binary string) (*System, error) {
 	}
 	// All settings that affect the speed have their defaults.
 	s.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 3, Configure: func(n *nodes.Node) {
-		o.configure(n)
+		s.configure(o, n)
 		n.Settings["redis_addr"] = n.Redis
 		n.Settings["gateway"] = map[string]any{
 			"addr": n.Gateway, "upstream": s.charges, "tenant": "header:" + AccountHeader,
@@ -154,7 +160,7 @@ func startOnced(o Options, binary string) (*System, error) {
 			"routes": []any{map[string]any{"match": "POST /charge", "key": "required", "lease": "3s"}},
 		}
 	}})
-	if err != nil {
+	if err := errors.Join(err, s.mountErr); err != nil {
 		return s, err
 	}
 	s.update()
@@ -162,11 +168,13 @@ func startOnced(o Options, binary string) (*System, error) {
 }
 
 func startOneNode(o Options, binary string) (*System, error) {
-	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 1, Configure: o.configure})
-	if err != nil {
+	s := &System{tables: "table-*"}
+	configure := func(n *nodes.Node) { s.configure(o, n) }
+	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 1, Configure: configure})
+	if err := errors.Join(err, s.mountErr); err != nil {
 		return nil, err
 	}
-	s := &System{tables: "table-*", Cluster: cluster}
+	s.Cluster = cluster
 	s.update()
 	return s, cluster.Start()
 }
@@ -184,7 +192,7 @@ func (s *System) update() {
 func (s *System) Replace(ctx context.Context, old *nodes.Node) (*nodes.Node, error) {
 	n, err := s.Cluster.Replace(ctx, old)
 	s.update()
-	return n, err
+	return n, errors.Join(err, s.mountErr)
 }
 
 // storeProcesses returns the processes that store data. In the memory system, that is the frontend.

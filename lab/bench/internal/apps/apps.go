@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/load"
 )
@@ -30,6 +31,7 @@ var lightLoad = load.Options{Callers: 1, Rate: 100}
 type Options struct {
 	Onced    string        // path of the onced command
 	Dir      string        // empty directory for data and logs
+	Disks    *disks.Pool   // for the data of the nodes, or nil; the caller unmounts them
 	Nodes    int           // size of the cluster
 	Baseline string        // source tree whose clients are measured too, or ""
 	Callers  []int         // numbers of concurrent callers

@@ -131,6 +131,11 @@ func (s *setup) startCluster(ctx context.Context, upstream string) (err error) {
 	if err != nil {
 		return err
 	}
+	for _, n := range s.cluster.Nodes {
+		if err := s.Disks.Mount(n.Data); err != nil {
+			return err
+		}
+	}
 	if err := s.cluster.Start(); err != nil {
 		return err
 	}

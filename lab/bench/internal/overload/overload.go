@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
 )
 
@@ -36,6 +37,7 @@ type Options struct {
 	Duration    time.Duration
 	Connections int
 	Dir         string
+	Disks       *disks.Pool // for the data of the nodes, or nil
 	Progress    io.Writer
 }
 

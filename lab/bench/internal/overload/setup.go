@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -29,12 +30,13 @@ type setup struct {
 }
 
 // withSetup starts a setup, warms it up, calls measure, and removes the setup.
-func (o Options) withSetup(ctx context.Context, entry string, v Version, measure func(*setup) error) error {
+func (o Options) withSetup(ctx context.Context, entry string, v Version, measure func(*setup) error) (err error) {
 	dir, err := os.MkdirTemp(o.Dir, entry)
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+	defer func() { err = errors.Join(err, o.Disks.UnmountAll()) }()
 	upstream, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -45,6 +47,11 @@ func (o Options) withSetup(ctx context.Context, entry string, v Version, measure
 
 	if s.cluster, err = nodes.New(nodes.Options{Binary: v.Binary, Dir: dir, Count: 3}); err != nil {
 		return err
+	}
+	for _, n := range s.cluster.Nodes {
+		if err := o.Disks.Mount(n.Data); err != nil {
+			return err
+		}
 	}
 	defer s.cluster.Kill()
 	defer s.gateway.Kill()
