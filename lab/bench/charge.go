@@ -5,89 +5,130 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/onced/onced/internal/histogram"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
-func chargeName(callers int) string { return fmt.Sprintf("Charges, concurrency %d", callers) }
+const (
+	defaultChargeRate = 500
+	// defaultChargeCallers is several times the number of charges in flight at the default rate.
+	defaultChargeCallers = 128
+)
 
-// timeToCharge returns roughly how long the charges take with each number of callers.
-func (o options) timeToCharge(callers ...int) (sum time.Duration) {
-	for _, n := range callers {
-		sum += time.Duration(o.keys) * (chargeTime + 10*time.Millisecond) / time.Duration(n)
-	}
-	return sum
+var errUnknownOutcome = errors.New("the outcome is unknown")
+
+func chargeName(rate float64) string { return fmt.Sprintf("Charges at %g per second", rate) }
+
+// firstChargeName returns the name of the latency of a key's first request, without the quantile.
+func firstChargeName(rate float64) string { return chargeName(rate) + ", first request" }
+
+// chargeCount returns the number of requests: one for each key, and repeats for half of the keys.
+func (o options) chargeCount() int { return o.keys + o.keys/2 }
+
+// chargeDue returns how long after the start of the charge workload its request i is due.
+func (o options) chargeDue(i int) time.Duration {
+	return time.Duration(float64(i) / o.chargeRate * float64(time.Second))
 }
 
-// charge sends requests to a payment provider: one for each key, and repeats for half of the keys,
-// in random order.
+// timeToCrash returns roughly how long the crash workload takes.
+func (o options) timeToCrash() time.Duration {
+	return time.Duration(o.keys)*(chargeTime+10*time.Millisecond)/mainCallers + 30*time.Second
+}
+
+// chargeRequest is a request for one of the keys.
+type chargeRequest struct {
+	key      string
+	isRepeat bool
+}
+
+// chargeRequests returns the requests in a random order, which is the same for all systems.
+func (o options) chargeRequests() (requests []chargeRequest) {
+	keys, seen := load.NewData(), make([]bool, o.keys)
+	for _, i := range rand.New(rand.NewPCG(7, 0)).Perm(o.chargeCount()) {
+		key := i % o.keys
+		requests = append(requests, chargeRequest{keys.Key(key), seen[key]})
+		seen[key] = true
+	}
+	return requests
+}
+
+// charge sends requests to a payment provider at a fixed rate. Their latency counts from the time when they were due.
 func (r *workloadRun) charge(ctx context.Context) error {
-	for _, callers := range r.chargeCallers {
-		if err := r.chargeWith(ctx, chargeName(callers), callers, nil); err != nil {
-			return err
-		}
+	requests := r.chargeRequests()
+	o := load.Options{Callers: slices.Max(r.chargeCallers), Count: len(requests), Rate: r.chargeRate}
+	group := clients.New(r.system.Gateways, o.Callers, callTimeout)
+	defer group.Close()
+	var first, repeats histogram.Histogram
+	var result load.Result
+	err := r.countDoubleCharges(ctx, chargeName(r.chargeRate), func() {
+		start := time.Now()
+		result = load.Run(ctx, o, func(_ context.Context, caller, i int) error {
+			if !group[caller].Charge(requests[i].key) {
+				return errUnknownOutcome
+			}
+			latency := time.Since(start) - r.chargeDue(i)
+			if requests[i].isRepeat {
+				repeats.Add(latency)
+			} else {
+				first.Add(latency)
+			}
+			return nil
+		})
+	})
+	if err != nil {
+		return err
 	}
-	return nil
+	r.addLatency(firstChargeName(r.chargeRate), &first, 0.5, 0.99)
+	// The slowest repeats are those that find their key in progress, so their p99 would show only the delay of a retry.
+	r.addLatency(chargeName(r.chargeRate)+", repeat", &repeats, 0.5)
+	return result.LastError
 }
 
-// crash sends the same requests and kills the leader.
+// crash sends the same requests as fast as possible, and kills the leader after half of them.
 func (r *workloadRun) crash(ctx context.Context) error {
 	leader, err := r.system.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.chargeWith(ctx, "Charges while the leader is killed", mainCallers, leader), r.restart(ctx, leader))
+	const name = "Charges while the leader is killed"
+	requests := r.chargeRequests()
+	o := load.Options{Callers: mainCallers, Count: len(requests)}
+	group := clients.New(r.system.Gateways, o.Callers, callTimeout)
+	defer group.Close()
+	var result load.Result
+	err = r.countDoubleCharges(ctx, name, func() {
+		result = load.Run(ctx, o, func(_ context.Context, caller, i int) error {
+			if i == len(requests)/2 {
+				leader.Kill()
+			}
+			if !group[caller].Charge(requests[i].key) {
+				return errUnknownOutcome
+			}
+			return nil
+		})
+	})
+	if err == nil {
+		r.add(report.Metric{Name: name + ", unknown outcomes"}, float64(result.Failed()))
+	}
+	return errors.Join(err, r.restart(ctx, leader))
 }
 
-// chargeWith sends the charges. It kills a process after half of them, if there is one.
-func (r *workloadRun) chargeWith(ctx context.Context, name string, callers int, kill *nodes.Process) error {
+// countDoubleCharges calls send, and reports how many double charges it has caused.
+func (r *workloadRun) countDoubleCharges(ctx context.Context, name string, send func()) error {
 	before, err := r.system.DoubleCharges(ctx)
 	if err != nil {
 		return err
 	}
-	order := make([]int, 0, r.keys+r.keys/2)
-	for i := range cap(order) {
-		order = append(order, i%r.keys)
-	}
-	rand.New(rand.NewPCG(7, 0)).Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	isRepeat, seen := make([]bool, len(order)), make([]bool, r.keys)
-	for i, key := range order {
-		isRepeat[i], seen[key] = seen[key], true
-	}
-	group := clients.New(r.system.Gateways, callers, callTimeout)
-	defer group.Close()
-	var first, repeats histogram.Histogram
-	keys := load.NewData()
-	result := load.Run(ctx, load.Options{Callers: callers, Count: len(order)}, func(_ context.Context, caller, i int) error {
-		if kill != nil && i == len(order)/2 {
-			kill.Kill()
-		}
-		start := time.Now()
-		if !group[caller].Charge(keys.Key(order[i])) {
-			return errors.New("the outcome is unknown")
-		}
-		if isRepeat[i] {
-			repeats.Add(time.Since(start))
-		} else {
-			first.Add(time.Since(start))
-		}
-		return nil
-	})
+	send()
 	after, err := r.system.DoubleCharges(ctx)
 	if err != nil {
 		return err
 	}
 	r.add(report.Metric{Name: name + ", double charges", IsFault: true}, float64(after-before))
-	if kill != nil {
-		r.add(report.Metric{Name: name + ", unknown outcomes"}, float64(result.Failed()))
-		return nil
-	}
-	r.addLatency(name+", first request", &first, 0.5)
-	r.addLatency(name+", repeat", &repeats, 0.5)
-	return result.LastError
+	return nil
 }

@@ -23,7 +23,7 @@ type options struct {
 	duration, short                     time.Duration
 	tombstone, syncDelay                time.Duration
 	callers, chargeCallers, steadyBytes numbers
-	rate                                float64
+	rate, chargeRate                    float64
 	fill, keys, missed                  int
 	growthKeys, sizeKeys                int
 	pipelines                           int
@@ -67,7 +67,7 @@ var presets = map[string]map[string]string{
 }
 
 func parse(args []string) (o options, err error) {
-	o.callers, o.chargeCallers, o.steadyBytes = numbers{1, 16, mainCallers, 256}, numbers{16, mainCallers}, numbers{300, 3000}
+	o.callers, o.chargeCallers, o.steadyBytes = numbers{1, 16, mainCallers, 256}, numbers{defaultChargeCallers}, numbers{300, 3000}
 	usual := slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "growth" || name == "entries" })
 	f := flag.NewFlagSet("lab/bench/run", flag.ContinueOnError)
 	systems := f.String("systems", strings.Join(system.Names, ","), "systems to compare")
@@ -83,7 +83,8 @@ func parse(args []string) (o options, err error) {
 	f.DurationVar(&o.tombstone, "tombstone", 0, "how long onced keeps a tombstone after the retention; its default is none")
 	f.DurationVar(&o.syncDelay, "sync-delay", 0, "delay each disk sync of all systems, such as by 2ms, to imitate a slower disk; needs strace")
 	f.Var(&o.callers, "callers", "`numbers` of callers in the pairs and protocol workloads")
-	f.Var(&o.chargeCallers, "charge-callers", "`numbers` of callers in the charge workload")
+	f.Var(&o.chargeCallers, "charge-callers", "`number` of callers that share --charge-rate; of a list, the highest counts")
+	f.Float64Var(&o.chargeRate, "charge-rate", defaultChargeRate, "requests per second in the charge workload")
 	f.Var(&o.steadyBytes, "steady-bytes", "`sizes` of the responses in the steady workload")
 	f.Float64Var(&o.rate, "rate", defaultRate, "operations per second for measurements of latency")
 	f.IntVar(&o.fill, "fill", 180_000, "number of keys in the table before the first measurement")
@@ -154,6 +155,7 @@ func (o options) validate() error {
 		{"tombstone", o.tombstone >= 0, 0}, {"rate", o.rate > 0, "a fraction above 0"}, {"fill", o.fill >= 0, 0}, {"keys", o.keys >= 2, 2},
 		{"missed", o.missed >= clients.BatchSize, clients.BatchSize}, {"redis-pipelines", o.pipelines >= 1, 1}, {"gomaxprocs", o.goMaxProcs >= 0, 0},
 		{"sync-delay", o.syncDelay >= 0, 0}, {"size-keys", o.sizeKeys >= sizeUnit, sizeUnit},
+		{"charge-rate", o.chargeRate > 0, "a fraction above 0"},
 		{"growth-keys", o.growthKeys >= growthSteps*clients.BatchSize, growthSteps * clients.BatchSize},
 	} {
 		if !c.ok {

@@ -53,14 +53,14 @@ func (o options) allWorkloads() []workload {
 	}
 	all := []workload{
 		{name: "rate", run: (*workloadRun).fixedRate, expected: o.rateDuration()},
-		{name: "charge", run: (*workloadRun).charge, expected: o.timeToCharge(o.chargeCallers...), systems: withReplays},
+		{name: "charge", run: (*workloadRun).charge, expected: o.chargeDue(o.chargeCount()), systems: withReplays},
 		{name: "pairs", run: (*workloadRun).pairs, expected: pairsTime},
 		{name: "client", run: (*workloadRun).sharedClient, expected: o.short, systems: withRedis},
 		{name: "stages", run: (*workloadRun).stages, expected: o.profileDuration() + time.Second, systems: onlyOnced},
 		{name: "batch", run: (*workloadRun).batch, expected: o.short},
 		{name: "replays", run: (*workloadRun).replays, expected: o.short, systems: withReplays},
 		{name: "protocol", run: (*workloadRun).protocol, expected: 2 * time.Duration(len(o.callers)) * o.short, systems: withRedis},
-		{name: "crash", run: (*workloadRun).crash, expected: o.timeToCharge(mainCallers) + 30*time.Second, table: shared, systems: onlyOnced},
+		{name: "crash", run: (*workloadRun).crash, expected: o.timeToCrash(), table: shared, systems: onlyOnced},
 		{name: "failover", run: (*workloadRun).failover, expected: 6 * time.Second, table: shared, systems: append([]string{"etcd"}, onlyOnced...)},
 		{name: "cutoff", run: (*workloadRun).cutOff, expected: 7 * time.Second, table: shared, systems: onlyOnced},
 		{name: "snapshot", run: (*workloadRun).snapshot, expected: snapshotDuration, table: shared, systems: onlyOnced},

@@ -42,11 +42,29 @@ func TestGuardedBaseline(t *testing.T) {
 	}
 }
 
+func TestChargeRequests(t *testing.T) {
+	o, err := parse(strings.Fields("--keys 1000 --charge-callers 16,64"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	requests, seen := o.chargeRequests(), map[string]bool{}
+	for i, request := range requests {
+		if request.isRepeat != seen[request.key] {
+			t.Fatalf("request %d is %+v", i, request)
+		}
+		seen[request.key] = true
+	}
+	if end := o.chargeDue(len(requests)); len(seen) != 1000 || end != 3*time.Second {
+		t.Errorf("got %d keys in %s, want 1000 in 3s", len(seen), end)
+	}
+}
+
 func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--short 1ms": "--short is too small", "--growth-keys 10": "at least 3000", "--workloads pair": "unknown workload",
 		"--sync-delay -1ms": "--sync-delay is too small", "--quick --targets": "either", "--callers 1 16": `unexpected argument "16"`,
-		"--fs btrfs": "use ext4 or xfs", "--fs ext4 --fs-size 2": "--fs-size is too small",
+		"--charge-rate 0": "--charge-rate is too small",
+		"--fs btrfs":      "use ext4 or xfs", "--fs ext4 --fs-size 2": "--fs-size is too small",
 	} {
 		if _, err := parse(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)

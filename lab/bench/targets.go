@@ -10,14 +10,18 @@ import (
 // slowSyncDelay is the --sync-delay that has targets of its own.
 const slowSyncDelay = 2 * time.Millisecond
 
+// chargeTarget begins the names of the targets for the charge workload.
+const chargeTarget = "First request through the gateway, 500 per second"
+
 // targets returns the goals for the speed of onced. The report shows those that were measured.
 func (o options) targets() []report.Target {
+	charge := firstChargeName(defaultChargeRate)
 	if o.syncDelay == slowSyncDelay {
 		return []report.Target{
 			{Name: "Pairs per second, 1 caller ÷ Redis", Metric: pairsName(1), Against: "redis", Limit: 1.5},
 			{Name: "Pairs per second, 16 callers ÷ Redis", Metric: pairsName(16), Against: "redis", Limit: 2},
 			{Name: "Pairs per second, 64 callers ÷ Redis", Metric: pairsName(mainCallers), Against: "redis", Limit: 2},
-			{Name: "First request through the gateway, 16 callers, p50 ÷ Redis", Metric: chargeName(16) + ", first request, p50", Against: "redis", Limit: 0.95},
+			{Name: chargeTarget + ", p50 ÷ Redis", Metric: charge + ", p50", Against: "redis", Limit: 0.95},
 		}
 	}
 	if o.syncDelay != 0 {
@@ -35,7 +39,7 @@ func (o options) targets() []report.Target {
 		{Name: "Pairs per second, 256 callers of one Go client ÷ pipelined Redis", Metric: sharedName, Against: "redis", Limit: 0.45},
 		{Name: "p99 latency, 64 callers ÷ Redis", Metric: pairsName(mainCallers) + ", p99", Against: "redis", Limit: 1},
 		{Name: "p99 latency, 300 pairs per second ÷ Redis", Metric: rateName(defaultRate) + ", p99", Against: "redis", Limit: 1.2},
-		{Name: "First request through the gateway, 64 callers, p50 ÷ Redis", Metric: chargeName(mainCallers) + ", first request, p50", Against: "redis", Limit: 1.1},
+		{Name: chargeTarget + ", p50 ÷ Redis", Metric: charge + ", p50", Against: "redis", Limit: 1.1},
 		{Name: "Busiest serial stage of the leader per pair, µs", Metric: busiestStageName, Limit: 15},
 		{Name: "CPU time with pays ÷ with once_per", Metric: pairsCPU, System: system.Paying, Against: system.Guarded, Limit: 1.5},
 		{Name: "CPU time with pays ÷ with once_per, baseline", Metric: pairsCPU, System: system.OfBaseline + system.Paying, Against: system.OfBaseline + system.Guarded, Limit: 1.5},
