@@ -70,7 +70,7 @@ func run(ctx context.Context, args []string) error {
 	return errors.Join(err, b.report.Err(), ctx.Err())
 }
 
-// build builds onced and, if it is compared, etcd.
+// build builds onced and, if they are compared, etcd and NATS.
 func (b *benchmark) build(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -80,11 +80,14 @@ func (b *benchmark) build(ctx context.Context) error {
 	module := filepath.Dir(file)
 	b.programs = system.Options{
 		Frontend: self, Onced: filepath.Join(b.scratch, "onced"), Etcd: filepath.Join(b.scratch, "etcd"), Charge: chargeTime,
-		Baseline: b.baseline, GoMaxProcs: b.goMaxProcs,
+		NATS: filepath.Join(b.scratch, "nats"), Baseline: b.baseline, GoMaxProcs: b.goMaxProcs,
 	}
 	builds := [][]string{{"-C", filepath.Join(module, "../.."), "-o", b.programs.Onced, "./cmd/onced"}}
 	if slices.Contains(b.systems, "etcd") {
 		builds = append(builds, []string{"-C", module, "-o", b.programs.Etcd, "./etcd"})
+	}
+	if slices.Contains(b.systems, "nats") {
+		builds = append(builds, []string{"-C", module, "-o", b.programs.NATS, "./nats"})
 	}
 	for _, args := range builds {
 		fmt.Fprintln(os.Stderr, "building", args[4])

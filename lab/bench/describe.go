@@ -31,13 +31,20 @@ func (b *benchmark) describe() error {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("Medians of %d runs (lowest–highest)", b.runs))
 	}
 	if b.goMaxProcs != 0 {
-		b.report.Info = append(b.report.Info, fmt.Sprintf("GOMAXPROCS=%d for each onced, etcd, and raft server", b.goMaxProcs))
+		b.report.Info = append(b.report.Info, fmt.Sprintf("GOMAXPROCS=%d for each onced, etcd, NATS, and raft server", b.goMaxProcs))
 	}
 	for name, command := range map[string]string{"redis": "redis-server --version", "postgres": "postgres --version"} {
 		if slices.Contains(b.systems, name) {
 			out, _ := exec.Command("sh", "-c", command).Output() // if it is not installed, the report says so
 			b.report.Info = append(b.report.Info, strings.TrimSpace(string(out)))
 		}
+	}
+	if slices.Contains(b.systems, "nats") {
+		out, err := exec.Command(b.programs.NATS, "version").Output()
+		if err != nil {
+			return fmt.Errorf("reading the version of NATS: %w", err)
+		}
+		b.report.Info = append(b.report.Info, strings.TrimSpace(string(out)))
 	}
 	b.report.Info = slices.DeleteFunc(b.report.Info, func(line string) bool { return line == "" })
 	return nil

@@ -16,8 +16,14 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// failoverTimeout limits how long a client waits for a node that was killed.
-const failoverTimeout = 2 * time.Second
+const (
+	// failoverTimeout limits how long a client waits for a node that was killed.
+	failoverTimeout = 2 * time.Second
+	// pauseWindow is how long a pause is watched for. It must include the end of the pause.
+	pauseWindow = 5 * time.Second
+	// natsPauseWindow is longer, because the election timeout of NATS is up to 9 seconds.
+	natsPauseWindow = 20 * time.Second
+)
 
 // failover measures how long no operation succeeds after the leader is killed.
 func (r *workloadRun) failover(ctx context.Context) error {
@@ -25,8 +31,13 @@ func (r *workloadRun) failover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	window := pauseWindow
+	if r.name == "nats" {
+		window = natsPauseWindow
+	}
 	defer time.AfterFunc(time.Second, leader.Kill).Stop()
-	r.add(report.Metric{Name: "Pause after the leader is killed", Unit: "s"}, longestPause(ctx, r.system.APIs).Seconds())
+	pause := longestPause(ctx, r.system.APIs, window)
+	r.add(report.Metric{Name: "Pause after the leader is killed", Unit: "s"}, pause.Seconds())
 	return r.restart(ctx, leader)
 }
 
@@ -60,16 +71,17 @@ func (r *workloadRun) cutOff(ctx context.Context) error {
 		return err
 	}
 	defer time.AfterFunc(time.Second, func() { network.cutOff.Store(&leader.Name) }).Stop()
-	r.add(report.Metric{Name: "Pause after the leader is cut off", Unit: "s"}, longestPause(ctx, cluster.URLs()).Seconds())
+	pause := longestPause(ctx, cluster.URLs(), pauseWindow)
+	r.add(report.Metric{Name: "Pause after the leader is cut off", Unit: "s"}, pause.Seconds())
 	return nil
 }
 
-// longestPause writes pairs for 5 seconds and returns the longest time in which none succeeded.
-func longestPause(ctx context.Context, apis []string) time.Duration {
+// longestPause writes pairs during the window and returns the longest time in which none succeeded.
+func longestPause(ctx context.Context, apis []string, window time.Duration) time.Duration {
 	group := clients.New(apis, 16, failoverTimeout)
 	defer group.Close()
 	keys := clients.NewKeys(responseBytes)
-	o := load.Options{Callers: len(group), Duration: 5 * time.Second}
+	o := load.Options{Callers: len(group), Duration: window}
 	return load.Run(ctx, o, func(_ context.Context, caller, i int) error {
 		err := keys.Pair(group[caller], i)
 		if err != nil {

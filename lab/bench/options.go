@@ -62,7 +62,7 @@ var presets = map[string]map[string]string{
 		"short": "2s", "fill": "50000", "keys": "2000", "missed": "100000",
 	},
 	"targets": {
-		"systems": "onced,redis", "workloads": "rate,charge,pairs,client,stages", "runs": "5", "short": "12s", "callers": "1,16,64",
+		"systems": "onced,redis,nats", "workloads": "rate,charge,pairs,client,stages", "runs": "5", "short": "12s", "callers": "1,16,64",
 	},
 }
 
@@ -75,7 +75,7 @@ func parse(args []string) (o options, err error) {
 	guarded := f.Bool("guarded", false, "also measure onced with once_per and with pays for each pair, as the systems guarded and paying")
 	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there are also entries and growth")
 	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (two minutes)")
-	targets := f.Bool("targets", false, "measure only the targets that need three nodes or Redis, in five runs (30 minutes)")
+	targets := f.Bool("targets", false, "measure only the targets that need three nodes, Redis, or NATS, in five runs (45 minutes)")
 	f.BoolVar(&o.large, "large", false, "also measure the size with 5 million keys in onced (12 minutes, 10 GiB of disk space)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; the report has their medians")
 	f.DurationVar(&o.duration, "duration", time.Minute, "duration of each measurement")
@@ -94,7 +94,7 @@ func parse(args []string) (o options, err error) {
 	f.IntVar(&o.growthKeys, "growth-keys", 3_000_000, "number of keys at the end of the growth workload")
 	f.IntVar(&o.pipelines, "redis-pipelines", redis.DefaultPipelines, "number of pipelines to Redis in flight in the client workload")
 	f.StringVar(&o.baseline, "baseline", "", "also measure another build of onced, the command at `path`")
-	f.IntVar(&o.goMaxProcs, "gomaxprocs", 0, "GOMAXPROCS of each onced, etcd, and raft server; 0 selects Go's default")
+	f.IntVar(&o.goMaxProcs, "gomaxprocs", 0, "GOMAXPROCS of each onced, etcd, NATS, and raft server; 0 selects Go's default")
 	f.StringVar(&o.out, "out", "bench-results", "`directory` for results.md and results.json")
 	f.StringVar(&o.dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
 	o.disks.AddFlags(f)

@@ -30,9 +30,10 @@ type workload struct {
 }
 
 var (
-	onlyOnced   = []string{"onced", system.Baseline, system.Encrypted}
-	withRedis   = append([]string{"redis"}, onlyOnced...)
-	withReplays = append([]string{"etcd", "postgres", "memory"}, withRedis...)
+	onlyOnced    = []string{"onced", system.Baseline, system.Encrypted}
+	withRedis    = append([]string{"redis"}, onlyOnced...)
+	withReplays  = append([]string{"etcd", "nats", "postgres", "memory"}, withRedis...)
+	withFailover = append([]string{"etcd", "nats"}, onlyOnced...)
 
 	// guardedWorkloads are those whose callers can send the guard of a system.
 	guardedWorkloads = map[string][]string{
@@ -61,7 +62,7 @@ func (o options) allWorkloads() []workload {
 		{name: "replays", run: (*workloadRun).replays, expected: o.short, systems: withReplays},
 		{name: "protocol", run: (*workloadRun).protocol, expected: 2 * time.Duration(len(o.callers)) * o.short, systems: withRedis},
 		{name: "crash", run: (*workloadRun).crash, expected: o.timeToCrash(), table: shared, systems: onlyOnced},
-		{name: "failover", run: (*workloadRun).failover, expected: 6 * time.Second, table: shared, systems: append([]string{"etcd"}, onlyOnced...)},
+		{name: "failover", run: (*workloadRun).failover, expected: 6 * time.Second, table: shared, systems: withFailover},
 		{name: "cutoff", run: (*workloadRun).cutOff, expected: 7 * time.Second, table: shared, systems: onlyOnced},
 		{name: "snapshot", run: (*workloadRun).snapshot, expected: snapshotDuration, table: shared, systems: onlyOnced},
 		{name: "catchup", run: (*workloadRun).catchUp, expected: timeToFill(o.missed) + o.short, table: shared, once: true, systems: onlyOnced},

@@ -23,8 +23,9 @@ func TestPlan(t *testing.T) {
 		got = append(got, line)
 	}
 	want := []string{
-		"0 onced fill pairs stages expiry", "0 redis fill pairs expiry", "0 onced size", "0 redis size", "0 onced steady",
-		"1 redis fill pairs expiry", "1 onced fill pairs stages expiry", "1 onced steady",
+		"0 onced fill pairs stages expiry", "0 redis fill pairs expiry", "0 nats fill pairs expiry",
+		"0 onced size", "0 redis size", "0 nats size", "0 onced steady",
+		"1 nats fill pairs expiry", "1 redis fill pairs expiry", "1 onced fill pairs stages expiry", "1 onced steady",
 	}
 	if !slices.Equal(got, want) || o.durationWith(64) != time.Minute || o.durationWith(16) != 12*time.Second {
 		t.Errorf("got %q and %+v, want %q", got, o, want)

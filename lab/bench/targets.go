@@ -14,7 +14,25 @@ const slowSyncDelay = 2 * time.Millisecond
 const chargeTarget = "First request through the gateway, 500 per second"
 
 // targets returns the goals for the speed of onced. The report shows those that were measured.
-func (o options) targets() []report.Target {
+func (o options) targets() []report.Target { return append(o.targetsForDisk(), natsTargets()...) }
+
+// natsTargets returns the goals that onced is not behind NATS, which makes the same promise. They apply to every disk.
+func natsTargets() (targets []report.Target) {
+	add := func(name, metric string) {
+		targets = append(targets, report.Target{Name: name + " ÷ NATS", Metric: metric, Against: "nats", Limit: 1})
+	}
+	add("Pairs per second, 1 caller", pairsName(1))
+	add("Pairs per second, 16 callers", pairsName(16))
+	add("Pairs per second, 64 callers", pairsName(mainCallers))
+	add("p50 latency, 300 pairs per second", rateName(defaultRate)+", p50")
+	add("p99 latency, 300 pairs per second", rateName(defaultRate)+", p99")
+	add(chargeTarget+", p50", firstChargeName(defaultChargeRate)+", p50")
+	add(chargeTarget+", p99", firstChargeName(defaultChargeRate)+", p99")
+	return targets
+}
+
+// targetsForDisk returns the goals that depend on the speed of the disk.
+func (o options) targetsForDisk() []report.Target {
 	charge := firstChargeName(defaultChargeRate)
 	if o.syncDelay == slowSyncDelay {
 		return []report.Target{

@@ -98,22 +98,22 @@ func startRedis(o Options) (*System, error) {
 	return s, nil
 }
 
-// startEtcd starts three members.
-func startEtcd(o Options) (*System, error) {
+// startMembers starts three members of etcd or NATS, and their frontend. The program runs all of them.
+func startMembers(o Options, program, kind, tables string) (*System, error) {
 	addrs, err := freeAddrs(6)
 	if err != nil {
 		return nil, err
 	}
 	clients, peers := addrs[:3], addrs[3:]
-	s, err := startFrontend(o, o.Etcd, "etcd", strings.Join(clients, ","))
+	s, err := startFrontend(o, program, kind, strings.Join(clients, ","))
 	if err != nil {
 		return s, err
 	}
-	s.tables = "member/snap"
+	s.tables = tables
 	for i := range clients {
 		name := fmt.Sprintf("member%d", i)
 		dir := filepath.Join(o.Dir, name)
-		err := s.addStore(o, name, dir, o.Etcd, "member", fmt.Sprint(i), clients[i], strings.Join(peers, ","), dir)
+		err := s.addStore(o, name, dir, program, "member", fmt.Sprint(i), clients[i], strings.Join(peers, ","), dir)
 		if err != nil {
 			return s, err
 		}

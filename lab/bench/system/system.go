@@ -36,7 +36,7 @@ const OfBaseline = Baseline + "-"
 const Encrypted = "encrypted"
 
 // Names lists the names of all systems except Baseline, Guarded, Paying, and Encrypted.
-var Names = []string{"onced", "etcd", "redis", "postgres", "raft", "memory"}
+var Names = []string{"onced", "etcd", "nats", "redis", "postgres", "raft", "memory"}
 
 // ErrUnavailable is returned if a system is not installed.
 var ErrUnavailable = errors.New("not available on this machine")
@@ -54,6 +54,7 @@ type Options struct {
 	Dir      string        // new directory for data and logs, which every user can enter
 	Onced    string        // path of the onced command
 	Etcd     string        // path of the command in lab/bench/etcd
+	NATS     string        // path of the command in lab/bench/nats
 	Baseline string        // path of another onced command
 	Frontend string        // path of this program
 	Charge   time.Duration // how long a charge takes
@@ -115,7 +116,9 @@ func Start(ctx context.Context, name string, o Options) (s *System, err error) {
 	case Baseline, OfBaseline + Guarded, OfBaseline + Paying:
 		s, err = startOnced(o, o.Baseline)
 	case "etcd":
-		s, err = startEtcd(o)
+		s, err = startMembers(o, o.Etcd, name, "member/snap")
+	case "nats":
+		s, err = startMembers(o, o.NATS, name, "jetstream/$G/streams")
 	case "redis":
 		s, err = startRedis(o)
 	case "postgres":
