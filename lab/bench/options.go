@@ -75,7 +75,7 @@ func parse(args []string) (o options, err error) {
 	guarded := f.Bool("guarded", false, "also measure onced with once_per and with pays for each pair, as the systems guarded and paying")
 	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there are also entries and growth")
 	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (two minutes)")
-	targets := f.Bool("targets", false, "measure only the targets that need three nodes, Redis, or NATS, in five runs (45 minutes)")
+	targets := f.Bool("targets", false, "measure only the targets that need three nodes, Redis, or NATS, in five runs (40 minutes)")
 	f.BoolVar(&o.large, "large", false, "also measure the size with 5 million keys in onced (12 minutes, 10 GiB of disk space)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; the report has their medians")
 	f.DurationVar(&o.duration, "duration", time.Minute, "duration of each measurement")
