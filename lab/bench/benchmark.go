@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
 )
@@ -28,6 +29,9 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if err := disks.Isolate(o.disks); err != nil {
+		return err
+	}
 	if err := delaySyncs(o.syncDelay); err != nil {
 		return err
 	}
@@ -43,6 +47,10 @@ func run(ctx context.Context, args []string) error {
 	if err := b.build(ctx); err != nil {
 		return err
 	}
+	if b.programs.Disks, err = disks.NewPool(o.disks, b.scratch); err != nil {
+		return err
+	}
+	defer b.programs.Disks.Close()
 	if err := b.describe(); err != nil {
 		return err
 	}
@@ -62,7 +70,7 @@ func run(ctx context.Context, args []string) error {
 	return errors.Join(err, b.report.Err(), ctx.Err())
 }
 
-// build builds onced and, if it is compared, etcd.
+// build builds onced and, if they are compared, etcd and NATS.
 func (b *benchmark) build(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -72,11 +80,14 @@ func (b *benchmark) build(ctx context.Context) error {
 	module := filepath.Dir(file)
 	b.programs = system.Options{
 		Frontend: self, Onced: filepath.Join(b.scratch, "onced"), Etcd: filepath.Join(b.scratch, "etcd"), Charge: chargeTime,
-		Baseline: b.baseline, GoMaxProcs: b.goMaxProcs,
+		NATS: filepath.Join(b.scratch, "nats"), Baseline: b.baseline, GoMaxProcs: b.goMaxProcs,
 	}
 	builds := [][]string{{"-C", filepath.Join(module, "../.."), "-o", b.programs.Onced, "./cmd/onced"}}
 	if slices.Contains(b.systems, "etcd") {
 		builds = append(builds, []string{"-C", module, "-o", b.programs.Etcd, "./etcd"})
+	}
+	if slices.Contains(b.systems, "nats") {
+		builds = append(builds, []string{"-C", module, "-o", b.programs.NATS, "./nats"})
 	}
 	for _, args := range builds {
 		fmt.Fprintln(os.Stderr, "building", args[4])
@@ -115,6 +126,9 @@ func (b *benchmark) measure(ctx context.Context, t turn) {
 		if err := s.Close(); err != nil {
 			r.fail(ctx, "stopping", err)
 		}
+	}
+	if err := programs.Disks.UnmountAll(); err != nil {
+		r.fail(ctx, "stopping", err)
 	}
 }
 

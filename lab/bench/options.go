@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/lab/bench/clients"
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/frontend/redis"
 	"github.com/onced/onced/lab/bench/system"
 )
@@ -22,12 +23,13 @@ type options struct {
 	duration, short                     time.Duration
 	tombstone, syncDelay                time.Duration
 	callers, chargeCallers, steadyBytes numbers
-	rate                                float64
+	rate, chargeRate                    float64
 	fill, keys, missed                  int
 	growthKeys, sizeKeys                int
 	pipelines                           int
 	large                               bool
 	baseline                            string
+	disks                               disks.Options
 	goMaxProcs                          int
 	out, dir                            string
 }
@@ -60,12 +62,12 @@ var presets = map[string]map[string]string{
 		"short": "2s", "fill": "50000", "keys": "2000", "missed": "100000",
 	},
 	"targets": {
-		"systems": "onced,redis", "workloads": "rate,charge,pairs,client,stages", "runs": "5", "short": "12s", "callers": "1,16,64",
+		"systems": "onced,redis,nats", "workloads": "rate,charge,pairs,client,stages", "runs": "5", "short": "12s", "callers": "1,16,64",
 	},
 }
 
 func parse(args []string) (o options, err error) {
-	o.callers, o.chargeCallers, o.steadyBytes = numbers{1, 16, mainCallers, 256}, numbers{16, mainCallers}, numbers{300, 3000}
+	o.callers, o.chargeCallers, o.steadyBytes = numbers{1, 16, mainCallers, 256}, numbers{defaultChargeCallers}, numbers{300, 3000}
 	usual := slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "growth" || name == "entries" })
 	f := flag.NewFlagSet("lab/bench/run", flag.ContinueOnError)
 	systems := f.String("systems", strings.Join(system.Names, ","), "systems to compare")
@@ -73,7 +75,7 @@ func parse(args []string) (o options, err error) {
 	guarded := f.Bool("guarded", false, "also measure onced with once_per and with pays for each pair, as the systems guarded and paying")
 	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there are also entries and growth")
 	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (two minutes)")
-	targets := f.Bool("targets", false, "measure only the targets that need three nodes or Redis, in five runs (30 minutes)")
+	targets := f.Bool("targets", false, "measure only the targets that need three nodes, Redis, or NATS, in five runs (40 minutes)")
 	f.BoolVar(&o.large, "large", false, "also measure the size with 5 million keys in onced (12 minutes, 10 GiB of disk space)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; the report has their medians")
 	f.DurationVar(&o.duration, "duration", time.Minute, "duration of each measurement")
@@ -81,7 +83,8 @@ func parse(args []string) (o options, err error) {
 	f.DurationVar(&o.tombstone, "tombstone", 0, "how long onced keeps a tombstone after the retention; its default is none")
 	f.DurationVar(&o.syncDelay, "sync-delay", 0, "delay each disk sync of all systems, such as by 2ms, to imitate a slower disk; needs strace")
 	f.Var(&o.callers, "callers", "`numbers` of callers in the pairs and protocol workloads")
-	f.Var(&o.chargeCallers, "charge-callers", "`numbers` of callers in the charge workload")
+	f.Var(&o.chargeCallers, "charge-callers", "`number` of callers that share --charge-rate; of a list, the highest counts")
+	f.Float64Var(&o.chargeRate, "charge-rate", defaultChargeRate, "requests per second in the charge workload")
 	f.Var(&o.steadyBytes, "steady-bytes", "`sizes` of the responses in the steady workload")
 	f.Float64Var(&o.rate, "rate", defaultRate, "operations per second for measurements of latency")
 	f.IntVar(&o.fill, "fill", 180_000, "number of keys in the table before the first measurement")
@@ -91,9 +94,10 @@ func parse(args []string) (o options, err error) {
 	f.IntVar(&o.growthKeys, "growth-keys", 3_000_000, "number of keys at the end of the growth workload")
 	f.IntVar(&o.pipelines, "redis-pipelines", redis.DefaultPipelines, "number of pipelines to Redis in flight in the client workload")
 	f.StringVar(&o.baseline, "baseline", "", "also measure another build of onced, the command at `path`")
-	f.IntVar(&o.goMaxProcs, "gomaxprocs", 0, "GOMAXPROCS of each onced, etcd, and raft server; 0 selects Go's default")
+	f.IntVar(&o.goMaxProcs, "gomaxprocs", 0, "GOMAXPROCS of each onced, etcd, NATS, and raft server; 0 selects Go's default")
 	f.StringVar(&o.out, "out", "bench-results", "`directory` for results.md and results.json")
 	f.StringVar(&o.dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
+	o.disks.AddFlags(f)
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -151,13 +155,14 @@ func (o options) validate() error {
 		{"tombstone", o.tombstone >= 0, 0}, {"rate", o.rate > 0, "a fraction above 0"}, {"fill", o.fill >= 0, 0}, {"keys", o.keys >= 2, 2},
 		{"missed", o.missed >= clients.BatchSize, clients.BatchSize}, {"redis-pipelines", o.pipelines >= 1, 1}, {"gomaxprocs", o.goMaxProcs >= 0, 0},
 		{"sync-delay", o.syncDelay >= 0, 0}, {"size-keys", o.sizeKeys >= sizeUnit, sizeUnit},
+		{"charge-rate", o.chargeRate > 0, "a fraction above 0"},
 		{"growth-keys", o.growthKeys >= growthSteps*clients.BatchSize, growthSteps * clients.BatchSize},
 	} {
 		if !c.ok {
 			return fmt.Errorf("--%s is too small; use at least %v", c.flag, c.least)
 		}
 	}
-	return nil
+	return o.disks.Validate()
 }
 
 // durationWith returns how long a measurement of pairs lasts.
