@@ -1,5 +1,5 @@
 // Command bench compares onced with other stores that services use for idempotency keys: etcd,
-// Redis, and PostgreSQL. Start it with lab/bench/run. docs/internals/benchmark.md describes the
+// NATS, Redis, and PostgreSQL. Start it with lab/bench/run. docs/internals/benchmark.md describes the
 // method. With the argument apps, it measures what protection costs an application. With overload,
 // it measures a cluster that receives more than it can handle. With month, it measures a large table.
 //

@@ -80,7 +80,7 @@ func runMonth(ctx context.Context, args []string) error {
 		}
 	}
 	r := &report.Report{Systems: []string{"onced"}}
-	if r.Info, err = describeMachine(scratch, 0); err != nil {
+	if r.Info, err = describeMachine(scratch, nil, 0); err != nil {
 		return err
 	}
 	r.Info = append(r.Info, report.Number(float64(c.Keys))+" keys")

@@ -159,6 +159,7 @@ check_bench() {
 	go vet "${selected[@]}" && go_test "${selected[@]}" || return
 	./run --systems onced,raft,memory --workloads pairs,charge,crash,client,stages,growth --runs 1 --keys 100 --duration 300ms \
 		--callers 64 --charge-callers 64 --fill 1000 --growth-keys 3000 --out "$scratch/bench" || return
+	./run month --keys 10000 --duration 300ms --only start,replays,backup,purge,copy --out "$scratch/bench" || return
 	want_setup npm 'the applications' && want_setup pip 'the applications' || return 0
 	has redis-server || { skip_part 'the applications' "$(absent redis-server redis-server)"; return; }
 	./run apps --nodes 1 --runs 1 --callers 4 --duration 100ms --warm-up 32 --out "$scratch/bench" &&
