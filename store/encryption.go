@@ -215,7 +215,7 @@ func (t *Table) encryptDir(ctx context.Context, dir string, report func(string))
 				return err
 			}
 			if file.Writing {
-				pause(ctx)
+				pause(ctx, purgePause)
 			} else if err := f.crypt.Rewrite(file.Path, f.path(fmt.Sprint("encrypting-", t.rewrites.Add(1), tmpSuffix)), key); err != nil {
 				return err
 			}

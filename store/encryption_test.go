@@ -257,7 +257,7 @@ func wantNoDeletedFiles(t *testing.T, dir string) {
 		return paths
 	}
 	for try := 0; deleted() != nil; try++ { // A compaction may be removing one right now.
-		if pause(t.Context()); try == 500 {
+		if pause(t.Context(), purgePause); try == 500 {
 			t.Fatalf("still open: %q", deleted())
 		}
 	}

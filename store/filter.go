@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"hash/maphash"
 	"math/bits"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -42,8 +42,10 @@ type keyFilter struct {
 	building bool
 	left     int // the number of changes until the next build
 
-	closing atomic.Bool
-	builds  sync.WaitGroup
+	blocks  *pebble.Cache
+	release func() // ends the reservation that lend has made in blocks
+
+	builds sync.WaitGroup
 }
 
 // bitset is a Bloom filter that has all bits of a key in one word.
@@ -135,7 +137,13 @@ func (d *db) rebuildFilter() {
 		d.log.Warn("the cache is too small for the number of keys, which slows down new ones; give the node more memory, or raise cache_size",
 			"keys", keys, "advised_cache_size", fmt.Sprintf("%dMiB", (size*9/4)>>20+16))
 	}
-	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, min(size, f.maxBytes)/8+1)}
+	size = min(size, f.maxBytes)
+	if f.current.Load() == nil {
+		f.lend(size)
+	} else {
+		f.lend(0)
+	}
+	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, size/8+1)}
 	f.mu.Lock()
 	f.next, f.left = next, keys
 	f.mu.Unlock()
@@ -153,15 +161,23 @@ func (d *db) rebuildFilter() {
 			})
 		}
 	}
+	f.lend(size)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.next, f.building = nil, false
 	if err == nil {
 		f.current.Store(next)
 		f.guards.Store(guards)
-	} else if !f.closing.Load() {
+	} else if !errors.Is(err, ErrClosed) {
 		d.log.Warn("could not build the filter of keys; new keys are slower until the next attempt", "error", err)
 	}
+}
+
+// lend gives the room of the second filter to Pebble's cache of blocks. That many bytes hold Pebble's own Bloom filters, each of
+// which covers a whole file. Without them in memory, a lookup would read about a megabyte.
+func (f *keyFilter) lend(bytes int64) {
+	f.release()
+	f.release = f.blocks.Reserve(int(f.maxBytes - bytes))
 }
 
 // countFiltered returns about how many keys the filtered spaces have.
@@ -186,11 +202,14 @@ func (d *db) countFiltered() (keys int, err error) {
 
 // scan calls use with each key that is in a space for the whole time, and possibly with others.
 func (d *db) scan(space byte, use func(key, value []byte) error) error {
-	for from := []byte{space}; from != nil; runtime.Gosched() {
-		if d.filter.closing.Load() {
-			return ErrClosed
-		}
-		bounds, n := &pebble.IterOptions{LowerBound: from, UpperBound: spaceEnd(space)}, 0
+	return d.scanRange([]byte{space}, spaceEnd(space), use)
+}
+
+// scanRange is like scan for the keys from one up to, but not including, another.
+func (d *db) scanRange(from, end []byte, use func(key, value []byte) error) error {
+	for {
+		began := time.Now()
+		bounds, n := &pebble.IterOptions{LowerBound: from, UpperBound: end}, 0
 		from = nil
 		err := each(d, bounds, func(key, value []byte) error {
 			if n++; n > scanStep {
@@ -199,15 +218,12 @@ func (d *db) scan(space byte, use func(key, value []byte) error) error {
 			}
 			return use(key, value)
 		})
-		if err != nil {
+		if err != nil || from == nil {
 			return err
 		}
+		// Leave half of the time to requests. While all processors are busy, Go looks at the network only every 10 ms.
+		if !pause(d.mover.ctx, time.Since(began)) {
+			return ErrClosed
+		}
 	}
-	return nil
-}
-
-// close ends a build. No batch may be committed during or after the call.
-func (f *keyFilter) close() {
-	f.closing.Store(true)
-	f.builds.Wait()
 }

@@ -99,3 +99,38 @@ func TestFilterStaysWithinTheCache(t *testing.T) {
 		t.Errorf("with a cache of %d bytes, the filter has %d bytes and lacks %d keys", table.opts.cacheBytes, size, lacked(table, 1, 1))
 	}
 }
+
+// TestNewKeysReadNoRows verifies that a table without a filter, as after a start, does not read the disk for each new key.
+func TestNewKeysReadNoRows(t *testing.T) {
+	const stored, looked = 20_000, 1000
+	disk := vfs.NewMem()
+	d := mustOpenMem(t, disk)
+	for half := range uint64(2) { // Two overlapping files are merged into the last level.
+		commit(t, d.Table(), half+1, func(tx *Tx) {
+			for n := half; n < stored; n += 2 {
+				tx.PutRow(keyOf(n), nil, completed(n, int64(n), encodedResponse))
+			}
+		})
+		must(t, d.Table().Flush())
+	}
+	must(t, d.Table().Purge(t.Context(), silent))
+	mustClose(t, d)
+
+	table := mustOpenMem(t, disk).Table()
+	blocks := func() int64 { return table.db.DB.Metrics().BlockCache.Count }
+	before := blocks()
+	for n := range uint64(looked) {
+		absent := id("t", "", fmtKey(n*stored/looked)+"-new")
+		if row, err := table.Row(absent); row != nil || err != nil {
+			t.Fatalf("Row(%q) = %v, %v", absent, row, err)
+		}
+	}
+	if read := blocks() - before; read > 30 {
+		t.Errorf("%d new keys have read %d blocks", looked, read)
+	}
+	for n := range uint64(stored) {
+		if row, err := table.Row(keyOf(n)); row == nil {
+			t.Fatalf("row %d is missing: %v", n, err)
+		}
+	}
+}

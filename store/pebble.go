@@ -26,7 +26,7 @@ type dbOptions struct {
 	log           *slog.Logger
 }
 
-// blockBytes returns the part of the cache that keeps blocks of the table's files. It is small, because new keys need none.
+// blockBytes returns the part of the cache that always keeps blocks of the table's files. It is small, because new keys need none.
 func (o dbOptions) blockBytes() int64 { return max(o.cacheBytes/32, min(o.cacheBytes/2, 16<<20)) }
 
 // filterBytes returns the largest size of the filter of keys. The cache has room for two.

@@ -148,7 +148,7 @@ func (d *db) compactGarbage(ctx context.Context, f files, selected fileSelector,
 			}
 			left -= step.bytes
 		}
-		if pass > len(levels) && !pause(ctx) { // A reader still needs old values.
+		if pass > len(levels) && !pause(ctx, purgePause) { // A reader still needs old values.
 			return ctx.Err()
 		}
 	}
@@ -247,15 +247,15 @@ func (d *db) awaitDeletions(ctx context.Context, f files) error {
 		if waiting = slices.DeleteFunc(waiting, func(name string) bool { return !unused[name] }); len(waiting) == 0 {
 			return f.syncDir(dir)
 		}
-		if !pause(ctx) {
+		if !pause(ctx, purgePause) {
 			return ctx.Err()
 		}
 	}
 }
 
-// pause waits for purgePause. It returns false if ctx ends first.
-func pause(ctx context.Context) bool {
-	timer := time.NewTimer(purgePause)
+// pause returns false if ctx ends before the time is over.
+func pause(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

@@ -14,7 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 )
 
@@ -72,19 +71,22 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // a key is in one level at most
 	}
+	blocks := pebble.NewCache(options.CacheSize + o.filterBytes()) // see keyFilter.lend
+	defer blocks.Unref()
+	options.Cache = blocks
 	mover := newMover(options)
 	p, err := openPebble(f.guard, path, options)
 	if err != nil {
 		return nil, tableState{}, fmt.Errorf("opening table %s: %w", path, pebbleError(err))
 	}
 	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, mover: mover, cache: newRowCache(), dueFloor: math.MinInt64}
-	d.filter.maxBytes = o.filterBytes()
-	d.unconfirmed.ids = map[onced.ID]bool{}
+	d.filter.maxBytes, d.filter.blocks, d.filter.release = o.filterBytes(), blocks, func() {}
 	state, err := readState(p)
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())
 	}
 	clock.Store(state.meta.Clock)
+	d.unconfirmed.open(f, name, state.applied)
 	mover.start(d, o.memtableBytes/8)
 	return d, state, nil
 }
@@ -121,10 +123,21 @@ func readState(from pebble.Reader) (state tableState, err error) {
 
 // get implements source.
 func (d *db) get(key []byte, read func([]byte) error) error {
-	if d.filter.lacks(key) {
+	if d.filter.lacks(key) || d.filter.current.Load() == nil && d.filesLack(key) {
 		return nil
 	}
 	return get(d.DB, key, read)
+}
+
+// filesLack is like keyFilter.lacks, for the time until that filter is built. Get would ignore the Bloom filters of the last
+// level, and so read from the disk for every new key.
+func (d *db) filesLack(key []byte) bool {
+	iter, err := d.NewIter(&pebble.IterOptions{UseL6Filters: true})
+	if err != nil {
+		return false
+	}
+	found := iter.SeekPrefixGE(key)
+	return iter.Close() == nil && !found
 }
 
 func get(from pebble.Reader, key []byte, read func([]byte) error) error {
@@ -154,11 +167,13 @@ func (d *db) flush() error {
 	return d.guard.err()
 }
 
-// Close closes the database.
+// Close closes the database. No batch may be committed during or after the call.
 func (d *db) Close() error {
-	d.filter.close()
-	if d.mover.stop(); !d.guard.lost.Load() { // Otherwise, it may wait for Pebble forever.
+	d.mover.stop()
+	d.filter.builds.Wait()
+	if !d.guard.lost.Load() { // Otherwise, it may wait for Pebble forever.
 		d.mover.running.Wait()
+		d.unconfirmed.save()
 	}
 	return closePebble(d.guard, d.DB)
 }
@@ -293,6 +308,7 @@ func (t *Table) write(w *batchWriter, state tableState) error {
 	if atRest := state.meta.AtRest; atRest != t.Meta().AtRest {
 		w.set(atRestKey, atRest.Append(nil))
 	}
+	t.db.unconfirmed.applied.Store(state.applied)
 	if err := w.commit(t.db); err != nil {
 		return fmt.Errorf("writing the table: %w", err)
 	}

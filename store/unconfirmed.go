@@ -2,24 +2,71 @@ package store
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/datafile"
 )
 
 // maxUnconfirmed limits the size of an unconfirmedIndex.
 const maxUnconfirmed = 10_000
 
-// unconfirmedIndex has the IDs of the rows for which isUnconfirmed is true, and possibly others. It is only in memory, because
+// unconfirmedIndex has the IDs of the rows for which isUnconfirmed is true, and possibly others. It is not in the table, because
 // nodes of earlier releases share the table's files, and would not maintain it. Each commit updates it, and one scan in the
-// background adds the rows that the table had when it was opened.
+// background adds the rows that the table had when it was opened. An unconfirmedNote saves that scan from reading all rows.
 type unconfirmedIndex struct {
-	mu      sync.Mutex
-	ids     map[onced.ID]bool
-	scanned bool // a scan has begun, and every ID since then has found room
+	files   files
+	table   string
+	applied atomic.Uint64 // the last entry that has updated the index
+	saving  sync.Mutex
+
+	mu       sync.Mutex
+	ids      map[onced.ID]int64 // when each row is due
+	noted    *unconfirmedNote   // for the first scan, or nil
+	scanned  bool               // a scan has begun, and every ID since then has found room
+	complete bool               // that scan has also ended
+}
+
+const unconfirmedFile = "unconfirmed.json"
+
+// unconfirmedNote says where in the due index the unconfirmed rows were after an entry. It also applies to a table that a
+// crash has set back, because that table applies the missing entries again. It does not apply to a table that is further,
+// for example because an earlier release has used it.
+type unconfirmedNote struct {
+	Table   string  `json:"table"`
+	Applied uint64  `json:"applied"`
+	Due     []int64 `json:"due"`
+}
+
+// open prepares the index of a table that has just been opened.
+func (x *unconfirmedIndex) open(f files, table string, applied uint64) {
+	x.files, x.table, x.ids = f, table, map[onced.ID]int64{}
+	x.applied.Store(applied)
+	var note unconfirmedNote
+	data, err := f.read(f.path(unconfirmedFile))
+	if err == nil && datafile.Unseal(data, &note) == nil && note.Table == table && note.Applied >= applied {
+		x.noted = &note
+	}
+}
+
+// save writes the note, if the index is complete. It must follow each flush. After an error, the next start reads all rows.
+func (x *unconfirmedIndex) save() {
+	x.saving.Lock()
+	defer x.saving.Unlock()
+	note := unconfirmedNote{Table: x.table, Applied: x.applied.Load()}
+	x.mu.Lock()
+	complete := x.complete
+	note.Due = slices.Collect(maps.Values(x.ids))
+	x.mu.Unlock()
+	if data, err := datafile.Seal(note); complete && err == nil && x.files.guard.err() == nil {
+		_ = x.files.replace(x.files.path(unconfirmedFile), data)
+	}
 }
 
 // isUnconfirmed reports whether the answer paid has completed a row, which can be nil, and nothing has replaced that result.
@@ -29,18 +76,18 @@ func isUnconfirmed(r *fsm.Row) bool {
 }
 
 func (x *unconfirmedIndex) update(id onced.ID, old, row *fsm.Row) {
-	if isUnconfirmed(old) == isUnconfirmed(row) {
+	if !isUnconfirmed(old) && !isUnconfirmed(row) {
 		return
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	delete(x.ids, id)
 	switch {
-	case isUnconfirmed(old):
-		delete(x.ids, id)
+	case !isUnconfirmed(row):
 	case len(x.ids) < maxUnconfirmed:
-		x.ids[id] = true
+		x.ids[id] = row.Due()
 	default:
-		x.scanned = false
+		x.scanned, x.complete = false, false
 	}
 }
 
@@ -68,16 +115,18 @@ func (d *db) unconfirmedIDs() []onced.ID {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if !x.scanned && len(x.ids) < maxUnconfirmed/2 {
-		x.scanned = true
-		d.filter.builds.Go(d.scanUnconfirmed) // Close waits for this group.
+		note := x.noted
+		x.scanned, x.noted = true, nil
+		d.filter.builds.Go(func() { d.scanUnconfirmed(note) }) // Close waits for this group.
 	}
 	return slices.Collect(maps.Keys(x.ids))
 }
 
 // scanUnconfirmed reads the due index, which contains all completed rows with an order. It decodes only those that may have
-// the placeholder response of the answer paid.
-func (d *db) scanUnconfirmed() {
-	err := d.scan(spaceDue, func(key, value []byte) error {
+// the placeholder response of the answer paid. With a note, it reads only the noted times.
+func (d *db) scanUnconfirmed(note *unconfirmedNote) {
+	x := &d.unconfirmed
+	add := func(key, value []byte) error {
 		if !bytes.Contains(value, []byte(onced.OutcomeHeader)) {
 			return nil
 		}
@@ -86,10 +135,22 @@ func (d *db) scanUnconfirmed() {
 			return err
 		}
 		row, err := fsm.DecodeRow(value)
-		d.unconfirmed.update(item.ID, nil, row)
+		x.update(item.ID, nil, row)
 		return err
-	})
-	if err != nil && !d.filter.closing.Load() {
+	}
+	var err error
+	if note == nil {
+		err = d.scan(spaceDue, add)
+	} else {
+		for _, at := range note.Due {
+			err = cmp.Or(err, d.scanRange(appendTime(nil, spaceDue, at), appendTime(nil, spaceDue, at+1), add))
+		}
+	}
+	x.mu.Lock()
+	x.complete = err == nil && x.scanned
+	x.mu.Unlock()
+	x.save()
+	if err != nil && !errors.Is(err, ErrClosed) {
 		d.log.Warn("could not search the table for unconfirmed orders; this node does not report older ones until it restarts", "error", err)
 	}
 }
