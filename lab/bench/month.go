@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/internal/month"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/testenv"
@@ -19,8 +20,9 @@ import (
 // monthCommand is the command lab/bench/run month.
 type monthCommand struct {
 	month.Options
-	out  string
-	keep bool
+	disks disks.Options
+	out   string
+	keep  bool
 }
 
 func parseMonth(args []string) (*monthCommand, error) {
@@ -35,6 +37,8 @@ func parseMonth(args []string) (*monthCommand, error) {
 	f.BoolVar(&c.keep, "keep", false, "keep the table in --dir, and use one that is already there")
 	f.StringVar(&c.out, "out", "bench-results", "`directory` for month.md and month.json")
 	f.StringVar(&c.Dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
+	c.disks.AddFlags(f)
+	f.Lookup("fs").Usage = "give the new node of the copy a file system of this `type`, ext4 or xfs; needs root"
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
@@ -53,13 +57,16 @@ func parseMonth(args []string) (*monthCommand, error) {
 	case c.Duration <= 0 || c.Rate <= 0:
 		return nil, errors.New("--duration and --rate must be positive")
 	}
-	return c, nil
+	return c, c.disks.Validate()
 }
 
 // runMonth measures one node that has a month of keys.
 func runMonth(ctx context.Context, args []string) error {
 	c, err := parseMonth(args)
 	if err != nil {
+		return err
+	}
+	if err := disks.Isolate(c.disks); err != nil {
 		return err
 	}
 	if c.Dir, err = filepath.Abs(c.Dir); err != nil { // the build has another working directory
@@ -70,6 +77,10 @@ func runMonth(ctx context.Context, args []string) error {
 		return err
 	}
 	defer os.RemoveAll(scratch)
+	if c.Disks, err = disks.NewPool(c.disks, scratch); err != nil {
+		return err
+	}
+	defer c.Disks.Close()
 	if !c.keep {
 		c.Dir = scratch
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -80,10 +81,13 @@ func (m *measurement) copy(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := m.Disks.Mount(added.Data); err != nil {
+		return err
+	}
 	defer func() {
 		removed := m.large.Delete(context.WithoutCancel(ctx), "/v1/cluster/members/"+added.Name+"?reason=benchmark&force=true")
 		added.Kill()
-		err = errors.Join(err, removed, os.RemoveAll(added.Data))
+		err = errors.Join(err, removed, m.Disks.Unmount(added.Data), os.RemoveAll(added.Data))
 	}()
 	err = m.underLoad(ctx, "Copy to a new node", func() error {
 		if err := added.Start(); err != nil {
@@ -107,9 +111,13 @@ func (m *measurement) awaitVoter(ctx context.Context, n *nodes.Node) error {
 		if slices.ContainsFunc(status.Members, func(member onced.Member) bool { return member.ID == n.Name && member.Voter }) {
 			return nil
 		}
-		if time.Now().After(nextReport) {
-			nextReport = time.Now().Add(progressInterval)
-			fmt.Fprintln(m.Progress, " ", status.Problems)
+		if time.Now().Before(nextReport) {
+			continue
+		}
+		nextReport = time.Now().Add(progressInterval)
+		fmt.Fprintln(m.Progress, " ", strings.Join(status.Problems, "; "))
+		if metrics, _ := m.large.Metrics(ctx); metrics["onced_catch_up_abandoned_total"] > 0 {
+			return errors.New("the leader has given up; if the nodes share a disk that is too small, use --fs")
 		}
 	}
 	return ctx.Err()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
 )
 
@@ -24,6 +25,7 @@ type Options struct {
 	Steps    []string
 	Duration time.Duration // of each load that is not counted in keys
 	Rate     float64       // pairs per second during a backup, a purge, and a copy
+	Disks    *disks.Pool   // for the node that receives the copy
 	Progress io.Writer
 }
 
