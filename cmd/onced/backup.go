@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/durable"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
 )
@@ -87,10 +88,11 @@ func (c *backupCommand) download(a *cli.App, n cli.NodeAPI, file *os.File, info 
 	bar := newByteProgress(a.Stderr, "backup", response.ContentLength)
 	defer bar.Finish()
 	var writeErr error
+	to := durable.SyncOften(file)
 	backup, err := store.VerifyBackup(io.TeeReader(response.Body, writerFunc(func(p []byte) (int, error) {
 		stalled.Reset(stallTimeout)
 		bar.Write(p)
-		n, err := file.Write(p)
+		n, err := to.Write(p)
 		writeErr = err
 		return n, err
 	})))

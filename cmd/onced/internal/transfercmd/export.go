@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/durable"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/wire"
 )
@@ -42,7 +43,7 @@ func (c *Export) Run(a *cli.App) error {
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	keys, err := c.write(a, file)
+	keys, err := c.write(a, durable.SyncOften(file))
 	if err != nil {
 		return fmt.Errorf("%s was not created: %w", c.File, err)
 	}
