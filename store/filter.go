@@ -23,6 +23,7 @@ const (
 	filterBitsPerKey = 20
 	minFilterKeys    = 1 << 18
 	scanStep         = 4096 // the keys that one iterator reads; it keeps old files and memtables alive
+	maxScanPause     = 10 * time.Millisecond
 )
 
 // keyFilter tells, without reading the table, that a key does not exist. Pebble has Bloom filters too, but a lookup must
@@ -42,8 +43,8 @@ type keyFilter struct {
 	building bool
 	left     int // the number of changes until the next build
 
-	blocks  *pebble.Cache
-	release func() // ends the reservation that lend has made in blocks
+	blocks *pebble.Cache
+	lent   int64 // to blocks, in bytes
 
 	builds sync.WaitGroup
 }
@@ -137,13 +138,10 @@ func (d *db) rebuildFilter() {
 		d.log.Warn("the cache is too small for the number of keys, which slows down new ones; give the node more memory, or raise cache_size",
 			"keys", keys, "advised_cache_size", fmt.Sprintf("%dMiB", (size*9/4)>>20+16))
 	}
-	size = min(size, f.maxBytes)
-	if f.current.Load() == nil {
-		f.lend(size)
-	} else {
+	if f.current.Load() != nil {
 		f.lend(0)
 	}
-	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, size/8+1)}
+	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, min(size, f.maxBytes)/8+1)}
 	f.mu.Lock()
 	f.next, f.left = next, keys
 	f.mu.Unlock()
@@ -161,7 +159,7 @@ func (d *db) rebuildFilter() {
 			})
 		}
 	}
-	f.lend(size)
+	f.lend(keys)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.next, f.building = nil, false
@@ -173,11 +171,12 @@ func (d *db) rebuildFilter() {
 	}
 }
 
-// lend gives the room of the second filter to Pebble's cache of blocks. That many bytes hold Pebble's own Bloom filters, each of
-// which covers a whole file. Without them in memory, a lookup would read about a megabyte.
-func (f *keyFilter) lend(bytes int64) {
-	f.release()
-	f.release = f.blocks.Reserve(int(f.maxBytes - bytes))
+// lend enlarges Pebble's cache of blocks by the size of a filter, while no second filter needs that room. The cache then holds
+// Pebble's own Bloom filters, each of which covers a whole file. Otherwise, a lookup would read about a megabyte.
+func (f *keyFilter) lend(keys int) {
+	bytes := min(int64(keys)*filterBitsPerKey/8, f.maxBytes)
+	f.blocks.Reserve(int(f.lent - bytes)) // A negative reservation adds room.
+	f.lent = bytes
 }
 
 // countFiltered returns about how many keys the filtered spaces have.
@@ -192,6 +191,7 @@ func (d *db) countFiltered() (keys int, err error) {
 		return nil
 	}
 	if d.filter.current.Load() == nil {
+		d.filter.lend(keys)
 		err = d.scan(spaceLabel, count)
 	} else {
 		keys += int(max(d.filter.guards.Load(), 0))
@@ -207,7 +207,7 @@ func (d *db) scan(space byte, use func(key, value []byte) error) error {
 
 // scanRange is like scan for the keys from one up to, but not including, another.
 func (d *db) scanRange(from, end []byte, use func(key, value []byte) error) error {
-	for {
+	for d.mover.ctx.Err() == nil {
 		began := time.Now()
 		bounds, n := &pebble.IterOptions{LowerBound: from, UpperBound: end}, 0
 		from = nil
@@ -222,8 +222,7 @@ func (d *db) scanRange(from, end []byte, use func(key, value []byte) error) erro
 			return err
 		}
 		// Leave half of the time to requests. While all processors are busy, Go looks at the network only every 10 ms.
-		if !pause(d.mover.ctx, time.Since(began)) {
-			return ErrClosed
-		}
+		pause(d.mover.ctx, min(time.Since(began), maxScanPause))
 	}
+	return ErrClosed
 }

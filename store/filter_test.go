@@ -1,6 +1,7 @@
 package store
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -132,5 +133,29 @@ func TestNewKeysReadNoRows(t *testing.T) {
 		if row, err := table.Row(keyOf(n)); row == nil {
 			t.Fatalf("row %d is missing: %v", n, err)
 		}
+	}
+}
+
+// TestFilterLendsItsRoom verifies that Pebble's cache of blocks grows with the number of keys, but only within the limit.
+func TestFilterLendsItsRoom(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	commit(t, table, 1, func(tx *Tx) {
+		for n := range uint64(2000) {
+			tx.PutRow(keyOf(n), nil, completed(n, int64(n), strings.Repeat("x", 4000)))
+		}
+	})
+	must(t, table.Flush())
+	f := &table.db.filter
+	f.builds.Wait()
+	const limit = 2 << 20
+	f.maxBytes = limit
+	cached := func(keys int) int64 {
+		f.lend(keys)
+		must(t, table.db.scan(spaceRow, func(_, _ []byte) error { return nil }))
+		return f.blocks.Size()
+	}
+	few, many, fewAgain := cached(0), cached(1e9), cached(0)
+	if many < few+limit/2 || many > few+limit*3/2 || fewAgain > few+limit/4 {
+		t.Errorf("the cache has %d bytes, then %d with room for %d more, and then %d", few, many, limit, fewAgain)
 	}
 }

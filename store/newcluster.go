@@ -56,6 +56,10 @@ func (d *Dir) CreateCluster(c NewCluster) (Origin, error) {
 	if index == 0 {
 		return Origin{}, errors.New("creating a cluster from this table: it is empty")
 	}
+	// The note can be ahead of the table, and the new cluster has other entries.
+	if err := d.files.RemoveAll(d.files.path(unconfirmedFile)); err != nil {
+		return Origin{}, fmt.Errorf("creating a cluster from this table: %w", err)
+	}
 	origin, err := d.table.changeCluster(c.ClusterID, c.Gap)
 	if err == nil {
 		err = d.resetRaft(c, index)

@@ -21,7 +21,7 @@ func isOurs(name string) bool {
 	return isTable || slices.ContainsFunc([]string{
 		lockFile, identityFile, addressFile, currentFile, unfinishedFile, commitMarkFile, raftDir, snapshotsDir,
 		string(NoteTerms) + "-*.json", string(NoteLostEntries) + "-*.json", string(NoteLossReports) + "-*.json", "kept-*.backup",
-		"ballast-[0-9]",
+		string(NotePurged) + "-*.json", unconfirmedFile, "ballast-[0-9]",
 	}, func(pattern string) bool {
 		ok, _ := filepath.Match(pattern, name)
 		return ok

@@ -45,7 +45,7 @@ func (l *LogStore) writeSpare() error {
 	path, zeros := l.files.path(logDir, spareFile), make([]byte, sparePage)
 	err := l.files.writeInSteps(path, l.segmentSize, spareStep, func(to io.Writer, n int64) error {
 		time.Sleep(sparePause)
-		if l.closing.Load() {
+		if l.closing.Load() || l.files.guard.err() != nil {
 			return ErrClosed
 		}
 		err := l.files.reserveSpace(maxMinSpace)

@@ -71,7 +71,7 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // a key is in one level at most
 	}
-	blocks := pebble.NewCache(options.CacheSize + o.filterBytes()) // see keyFilter.lend
+	blocks := pebble.NewCache(options.CacheSize)
 	defer blocks.Unref()
 	options.Cache = blocks
 	mover := newMover(options)
@@ -80,7 +80,7 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 		return nil, tableState{}, fmt.Errorf("opening table %s: %w", path, pebbleError(err))
 	}
 	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, mover: mover, cache: newRowCache(), dueFloor: math.MinInt64}
-	d.filter.maxBytes, d.filter.blocks, d.filter.release = o.filterBytes(), blocks, func() {}
+	d.filter.maxBytes, d.filter.blocks = o.filterBytes(), blocks
 	state, err := readState(p)
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())

@@ -24,13 +24,13 @@ type unconfirmedIndex struct {
 	files   files
 	table   string
 	applied atomic.Uint64 // the last entry that has updated the index
-	saving  sync.Mutex
+	saving  chanMutex
 
 	mu       sync.Mutex
 	ids      map[onced.ID]int64 // when each row is due
 	noted    *unconfirmedNote   // for the first scan, or nil
 	scanned  bool               // a scan has begun, and every ID since then has found room
-	complete bool               // that scan has also ended
+	scanning bool               // that scan is running, or has failed
 }
 
 const unconfirmedFile = "unconfirmed.json"
@@ -46,7 +46,7 @@ type unconfirmedNote struct {
 
 // open prepares the index of a table that has just been opened.
 func (x *unconfirmedIndex) open(f files, table string, applied uint64) {
-	x.files, x.table, x.ids = f, table, map[onced.ID]int64{}
+	x.files, x.table, x.ids, x.saving = f, table, map[onced.ID]int64{}, make(chanMutex, 1)
 	x.applied.Store(applied)
 	var note unconfirmedNote
 	data, err := f.read(f.path(unconfirmedFile))
@@ -61,8 +61,8 @@ func (x *unconfirmedIndex) save() {
 	defer x.saving.Unlock()
 	note := unconfirmedNote{Table: x.table, Applied: x.applied.Load()}
 	x.mu.Lock()
-	complete := x.complete
-	note.Due = slices.Collect(maps.Values(x.ids))
+	complete := x.scanned && !x.scanning
+	note.Due = slices.Compact(slices.Sorted(maps.Values(x.ids)))
 	x.mu.Unlock()
 	if data, err := datafile.Seal(note); complete && err == nil && x.files.guard.err() == nil {
 		_ = x.files.replace(x.files.path(unconfirmedFile), data)
@@ -82,12 +82,18 @@ func (x *unconfirmedIndex) update(id onced.ID, old, row *fsm.Row) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	delete(x.ids, id)
-	switch {
-	case !isUnconfirmed(row):
+	x.add(id, row)
+}
+
+// add adds a row if it is unconfirmed. It keeps the time of one that is there, because a scan can read an older row than a
+// commit has added. The caller holds mu.
+func (x *unconfirmedIndex) add(id onced.ID, row *fsm.Row) {
+	switch _, has := x.ids[id]; {
+	case has || !isUnconfirmed(row):
 	case len(x.ids) < maxUnconfirmed:
 		x.ids[id] = row.Due()
 	default:
-		x.scanned, x.complete = false, false
+		x.scanned, x.noted = false, nil
 	}
 }
 
@@ -114,9 +120,9 @@ func (d *db) unconfirmedIDs() []onced.ID {
 	x := &d.unconfirmed
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if !x.scanned && len(x.ids) < maxUnconfirmed/2 {
+	if !x.scanned && !x.scanning && len(x.ids) < maxUnconfirmed/2 {
 		note := x.noted
-		x.scanned, x.noted = true, nil
+		x.scanned, x.scanning, x.noted = true, true, nil
 		d.filter.builds.Go(func() { d.scanUnconfirmed(note) }) // Close waits for this group.
 	}
 	return slices.Collect(maps.Keys(x.ids))
@@ -135,7 +141,9 @@ func (d *db) scanUnconfirmed(note *unconfirmedNote) {
 			return err
 		}
 		row, err := fsm.DecodeRow(value)
-		x.update(item.ID, nil, row)
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.add(item.ID, row)
 		return err
 	}
 	var err error
@@ -147,7 +155,7 @@ func (d *db) scanUnconfirmed(note *unconfirmedNote) {
 		}
 	}
 	x.mu.Lock()
-	x.complete = err == nil && x.scanned
+	x.scanning = err != nil
 	x.mu.Unlock()
 	x.save()
 	if err != nil && !errors.Is(err, ErrClosed) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/datafile"
 )
 
 func unconfirmedRow(completedAt int64) *fsm.Row {
@@ -82,6 +83,29 @@ func TestUnconfirmedNote(t *testing.T) {
 			mustClose(t, d)
 			return disk
 		}, 3, true},
+		"more orders than fit, before the first scan": {func(t *testing.T, d *Dir, disk *vfs.MemFS) vfs.FS {
+			mustClose(t, d)
+			d = mustOpenMem(t, disk)
+			row := unconfirmedRow(50)
+			for i, change := range [][2]*fsm.Row{{nil, row}, {row, nil}} { // The last row stays.
+				commit(t, d.Table(), uint64(4+i), func(tx *Tx) {
+					for n := range uint64(maxUnconfirmed + 1 - i) {
+						tx.PutRow(keyOf(100+n), change[0], change[1])
+					}
+				})
+			}
+			wantUnconfirmed(t, d.Table(), 3)
+			mustClose(t, d)
+			return disk
+		}, 3, false},
+		"a scan that has read a row before its last commit": {func(t *testing.T, d *Dir, disk *vfs.MemFS) vfs.FS {
+			x := &d.table.db.unconfirmed
+			x.mu.Lock()
+			x.add(keyOf(1), unconfirmedRow(1))
+			x.mu.Unlock()
+			mustClose(t, d)
+			return disk
+		}, 2, false},
 		"a damaged note": {func(t *testing.T, d *Dir, disk *vfs.MemFS) vfs.FS {
 			mustClose(t, d)
 			must(t, flipByte(d.files, d.files.path(unconfirmedFile)))
@@ -112,6 +136,19 @@ func TestUnconfirmedNote(t *testing.T) {
 			wantUnconfirmed(t, table, tc.count)
 		})
 	}
+}
+
+// TestNewClusterDropsUnconfirmedNote covers a copy of a running node, whose note can be ahead of both its table and its log.
+func TestNewClusterDropsUnconfirmedNote(t *testing.T) {
+	d := mustOpen(t, t.TempDir())
+	putUnconfirmed(t, d.Table(), 1, 1, nil)
+	ahead, err := datafile.Seal(unconfirmedNote{Table: tableName(1), Applied: 2})
+	must(t, err)
+	must(t, d.files.replace(d.files.path(unconfirmedFile), ahead))
+	_, err = d.CreateCluster(NewCluster{ClusterID: "new", NodeID: "n1", ServerID: "n1/1", Address: "127.0.0.1:1"})
+	must(t, err)
+	mustClose(t, d)
+	wantUnconfirmed(t, mustOpen(t, d.files.root).Table(), 1)
 }
 
 // TestFlushSavesUnconfirmedNote verifies that a node that is killed later has a note for its table.
