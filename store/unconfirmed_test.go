@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func unconfirmedRow(completedAt int64) *fsm.Row {
@@ -153,7 +154,7 @@ func TestNewClusterDropsUnconfirmedNote(t *testing.T) {
 
 // TestFlushSavesUnconfirmedNote verifies that a node that is killed later has a note for its table.
 func TestFlushSavesUnconfirmedNote(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		disk := vfs.NewCrashableMem()
 		table := mustOpenMem(t, disk).Table()
 		wantUnconfirmed(t, table, 0)

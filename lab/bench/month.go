@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -89,6 +90,9 @@ func runMonth(ctx context.Context, args []string) error {
 		if c.Binary, err = testenv.Binary(scratch); err != nil {
 			return err
 		}
+	}
+	if err := errors.Join(exec.CommandContext(ctx, c.Binary, "version").Run(), os.MkdirAll(c.out, 0o755)); err != nil {
+		return fmt.Errorf("checking --onced and --out: %w", err)
 	}
 	r := &report.Report{Systems: []string{"onced"}}
 	if r.Info, err = describeMachine(scratch, nil, 0); err != nil {

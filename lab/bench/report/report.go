@@ -117,6 +117,9 @@ func (r *Report) Markdown() string {
 			others = append(others, s)
 		}
 	}
+	if len(others) > 0 {
+		b.WriteString("- A ratio above 1 × means that onced is better\n")
+	}
 	header := append([]string{"Measurement"}, r.Systems...)
 	for _, s := range others {
 		header = append(header, "onced vs. "+s)

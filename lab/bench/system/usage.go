@@ -54,17 +54,19 @@ func (s *System) Memory() (bytes int64, err error) { return memory(pidsOf(s.stor
 // Usage is what a process has used since it was started.
 type Usage struct {
 	CPU            time.Duration
+	Read           int64 // bytes from files and sockets, also from the kernel's cache
 	Written        int64 // bytes for the disk, to all files
 	Resident, Peak int64 // bytes of memory: now, and at most
 }
 
 // UsageOf returns the usage of a process.
 func UsageOf(pid int) (u Usage, err error) {
-	var errs [4]error
+	var errs [5]error
 	u.CPU, errs[0] = cpu([]int{pid})
 	u.Written, errs[1] = procValue(pid, "io", "write_bytes")
 	u.Resident, errs[2] = procValue(pid, "status", "VmRSS")
 	u.Peak, errs[3] = procValue(pid, "status", "VmHWM")
+	u.Read, errs[4] = procValue(pid, "io", "rchar")
 	u.Resident, u.Peak = u.Resident<<10, u.Peak<<10
 	return u, errors.Join(errs[:]...)
 }
@@ -86,7 +88,7 @@ func OwnUsage(pid int) (Usage, error) {
 func procValue(pid int, file, name string) (n int64, err error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 	if err == nil {
-		_, rest, _ := strings.Cut(string(raw), "\n"+name+":")
+		_, rest, _ := strings.Cut("\n"+string(raw), "\n"+name+":")
 		_, err = fmt.Sscan(rest, &n)
 	}
 	if err != nil {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/bench/system"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
 )
@@ -26,18 +25,15 @@ func (m *measurement) underLoad(ctx context.Context, name string, work func() er
 	var loadErr error
 	var sending sync.WaitGroup
 	sending.Go(func() { result, loadErr = singly.send(running, m.large, load.Options{Duration: longest, Rate: m.Rate}) })
-	before, beforeErr := system.UsageOf(m.large.PID())
 	start := time.Now()
 	err := work()
 	took := time.Since(start)
 	stop()
 	sending.Wait()
-	after, afterErr := system.UsageOf(m.large.PID())
-	if err := errors.Join(beforeErr, err, loadErr, afterErr); err != nil {
+	if err := errors.Join(err, loadErr); err != nil {
 		return err
 	}
 	m.add(name, "s", took.Seconds())
-	m.add(name+", written by the node", "GB", float64(after.Written-before.Written)/1e9)
 	m.addLatency(name+", pairs meanwhile, p50", result.Latency.Quantile(0.5))
 	m.addLatency(name+", pairs meanwhile, p99", result.Latency.Quantile(0.99))
 	m.addLatency(name+", longest pause", result.Stall)

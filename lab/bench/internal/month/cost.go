@@ -51,7 +51,7 @@ func (m *measurement) cost(ctx context.Context) error {
 // as many. A node's usage includes the compactions that follow its turn.
 func (m *measurement) compare(ctx context.Context, c caller) (err error) {
 	added := min(referenceKeys, m.Keys)
-	small, err := m.newNode(ctx, "reference", history{added / 2, month})
+	small, err := m.newSmallNode(ctx, history{added / 2, month})
 	if err != nil {
 		return err
 	}
@@ -60,9 +60,8 @@ func (m *measurement) compare(ctx context.Context, c caller) (err error) {
 		return err
 	}
 	var cpu, elapsed [2]time.Duration
-	var written [2]int64
 	for turn := range turns {
-		fmt.Fprintf(m.Progress, "  turn %d of %d\n", turn+1, turns)
+		fmt.Fprintf(m.Progress, "  %s, turn %d of %d\n", c.name, turn+1, turns)
 		for i, n := range []*node{small, m.large} {
 			before, beforeErr := n.settle(ctx)
 			result, err := c.send(ctx, n, load.Options{Count: added / turns / c.keysPerCall})
@@ -71,7 +70,6 @@ func (m *measurement) compare(ctx context.Context, c caller) (err error) {
 				return err
 			}
 			cpu[i] += after.CPU - before.CPU
-			written[i] += after.Written - before.Written
 			elapsed[i] += result.Elapsed
 		}
 	}
@@ -79,7 +77,6 @@ func (m *measurement) compare(ctx context.Context, c caller) (err error) {
 		name := fmt.Sprintf("%s, %s table", c.name, table)
 		m.add(name, "per second", float64(added)/elapsed[i].Seconds())
 		m.add(name+", CPU time per pair", "µs", float64(cpu[i].Microseconds())/float64(added))
-		m.add(name+", written per pair", "KB", float64(written[i])/1000/float64(added))
 	}
 	m.add(c.name+", CPU time of the large table ÷ the small one", "", cpu[1].Seconds()/cpu[0].Seconds())
 	return nil

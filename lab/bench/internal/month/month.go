@@ -52,8 +52,8 @@ func Measure(ctx context.Context, r *report.Report, o Options) (err error) {
 	steps := map[string]func(context.Context) error{
 		"size": m.size, "start": m.restart, "cost": m.cost, "replays": m.replays, "backup": m.backup, "purge": m.purge, "copy": m.copy,
 	}
-	for _, name := range o.Steps {
-		fmt.Fprintln(o.Progress, name)
+	for i, name := range o.Steps {
+		fmt.Fprintf(o.Progress, "%s: step %d of %d, which begins when the node is idle\n", name, i+1, len(o.Steps))
 		if _, err := m.large.settle(ctx); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/lab/bench/clients"
+	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
@@ -23,7 +24,7 @@ type node struct {
 	cluster *nodes.Cluster
 }
 
-// cacheBytes returns the default cache_size of a machine with the memory that docs/performance.md advises.
+// cacheBytes returns the cache_size that docs/performance.md advises.
 func cacheBytes(keys int) int64 { return (512<<20 + 12*int64(keys)) * 45 / 100 }
 
 // newNode returns a stopped node in a directory below o.Dir. It fills the table, unless an earlier run has done so.
@@ -37,9 +38,23 @@ func (o Options) newNode(ctx context.Context, name string, h history) (*node, er
 	}
 	n := &node{cluster.Nodes[0], cluster}
 	if _, err := os.Stat(n.Data); !errors.Is(err, fs.ErrNotExist) {
+		fmt.Fprintf(o.Progress, "using the table in %s; remove it if its fill was killed\n", dir)
 		return n, err
 	}
-	return n, h.fill(ctx, n.Node, o.Progress)
+	fmt.Fprintf(o.Progress, "  filling %s with %s keys\n", dir, report.Number(float64(h.keys)))
+	if err := h.fill(ctx, n.Node, o.Progress); err != nil {
+		return nil, errors.Join(err, n.remove())
+	}
+	return n, nil
+}
+
+// newSmallNode is like newNode, but always fills a new table.
+func (o Options) newSmallNode(ctx context.Context, h history) (*node, error) {
+	const name = "small"
+	if err := os.RemoveAll(filepath.Join(o.Dir, name)); err != nil {
+		return nil, err
+	}
+	return o.newNode(ctx, name, h)
 }
 
 // start starts the node, and returns the time until it has served a pair.
@@ -81,7 +96,8 @@ func (n *node) settle(ctx context.Context) (system.Usage, error) {
 	before, err := system.UsageOf(n.PID())
 	for err == nil && load.Sleep(ctx, interval) == nil {
 		var now system.Usage
-		if now, err = system.UsageOf(n.PID()); now.CPU-before.CPU <= interval/20 {
+		now, err = system.UsageOf(n.PID())
+		if now.CPU-before.CPU <= interval/20 && now.Read-before.Read < 1<<20 {
 			return now, err
 		}
 		before = now

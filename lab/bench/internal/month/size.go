@@ -23,7 +23,7 @@ func (m *measurement) size(ctx context.Context) error {
 
 // smallSize measures a table that has a history, and then receives more keys.
 func (m *measurement) smallSize(ctx context.Context, name string, h history, more int) (err error) {
-	n, err := m.newNode(ctx, "small", h)
+	n, err := m.newSmallNode(ctx, h)
 	if err != nil {
 		return err
 	}
