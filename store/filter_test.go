@@ -53,8 +53,11 @@ func TestFilterHasEveryKey(t *testing.T) {
 	}
 	for range 5 {
 		before := table.db.filter.current.Load()
+		limit := last + scanStep // On a busy machine, the keys would otherwise outgrow the filter.
 		for rebuildSoon(table); table.db.filter.current.Load() == before; {
-			last++
+			if last++; last > limit {
+				table.db.filter.builds.Wait()
+			}
 			commit(t, table, last, func(tx *Tx) { putThree(tx, last) })
 		}
 		if n := lacked(table, 1, last); n != 0 {
