@@ -123,7 +123,7 @@ func readState(from pebble.Reader) (state tableState, err error) {
 
 // get implements source.
 func (d *db) get(key []byte, read func([]byte) error) error {
-	if d.filter.lacks(key) || d.filter.current.Load() == nil && d.filesLack(key) {
+	if d.filter.lacks(key) || d.filesLack(key) {
 		return nil
 	}
 	return get(d.DB, key, read)
@@ -132,6 +132,9 @@ func (d *db) get(key []byte, read func([]byte) error) error {
 // filesLack is like keyFilter.lacks, for the time until that filter is built. Get would ignore the Bloom filters of the last
 // level, and so read from the disk for every new key.
 func (d *db) filesLack(key []byte) bool {
+	if d.filter.current.Load() != nil || !isFiltered(key) {
+		return false
+	}
 	iter, err := d.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {
 		return false
@@ -173,7 +176,6 @@ func (d *db) Close() error {
 	d.filter.builds.Wait()
 	if !d.guard.lost.Load() { // Otherwise, it may wait for Pebble forever.
 		d.mover.running.Wait()
-		d.unconfirmed.save()
 	}
 	return closePebble(d.guard, d.DB)
 }
@@ -351,5 +353,6 @@ func (t *Table) close() error {
 	if err := t.db.Close(); err != nil {
 		errs = append(errs, fmt.Errorf("closing the table: %w", err))
 	}
+	t.db.unconfirmed.save()
 	return errors.Join(errs...)
 }

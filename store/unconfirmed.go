@@ -57,6 +57,9 @@ func (x *unconfirmedIndex) open(f files, table string, applied uint64) {
 
 // save writes the note, if the index is complete. It must follow each flush. After an error, the next start reads all rows.
 func (x *unconfirmedIndex) save() {
+	if x.files.guard.err() != nil {
+		return
+	}
 	x.saving.Lock()
 	defer x.saving.Unlock()
 	note := unconfirmedNote{Table: x.table, Applied: x.applied.Load()}
@@ -64,7 +67,7 @@ func (x *unconfirmedIndex) save() {
 	complete := x.scanned && !x.scanning
 	note.Due = slices.Compact(slices.Sorted(maps.Values(x.ids)))
 	x.mu.Unlock()
-	if data, err := datafile.Seal(note); complete && err == nil && x.files.guard.err() == nil {
+	if data, err := datafile.Seal(note); complete && err == nil {
 		_ = x.files.replace(x.files.path(unconfirmedFile), data)
 	}
 }
@@ -143,7 +146,9 @@ func (d *db) scanUnconfirmed(note *unconfirmedNote) {
 		row, err := fsm.DecodeRow(value)
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		x.add(item.ID, row)
+		if x.scanned { // After an overflow, the row may be outdated, and another scan follows.
+			x.add(item.ID, row)
+		}
 		return err
 	}
 	var err error
