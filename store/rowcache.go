@@ -13,8 +13,8 @@ const maxCachedRows = 4096
 // maxCachedValue is the size of the largest value in the cache. It has room for a lock or a marker.
 const maxCachedValue = 64
 
-// rowCache makes most reads of a transaction unnecessary. It contains open rows, the rows of orders, and small values, most of
-// which change soon. It always matches the table: each Commit updates it, and a new table gets a new cache.
+// rowCache makes most reads of a transaction unnecessary. It contains open rows, the rows of orders, small values, and the
+// counts of tenants, most of which change soon. It always matches the table: each Commit updates it, and a new table gets a new cache.
 type rowCache struct {
 	mu     sync.Mutex
 	rows   map[onced.ID]*fsm.Row   // open rows; the rows themselves never change
@@ -22,10 +22,13 @@ type rowCache struct {
 	// orders has nil for a deleted row. A payment looks for that row again when it completes, and the filter of keys
 	// cannot forget it.
 	orders map[onced.ID]*fsm.Row
+	counts map[string]*fsm.Counts
 }
 
 func newRowCache() *rowCache {
-	return &rowCache{rows: map[onced.ID]*fsm.Row{}, values: map[onced.ID]*fsm.Value{}, orders: map[onced.ID]*fsm.Row{}}
+	return &rowCache{
+		rows: map[onced.ID]*fsm.Row{}, values: map[onced.ID]*fsm.Value{}, orders: map[onced.ID]*fsm.Row{}, counts: map[string]*fsm.Counts{},
+	}
 }
 
 // row returns a row of the table, or nil if the table has none. It returns false if the ID is not in the cache.
@@ -47,8 +50,15 @@ func (c *rowCache) value(id onced.ID) *fsm.Value {
 	return c.values[id]
 }
 
+// countsOf returns the counts of a tenant, or nil if they are not in the cache.
+func (c *rowCache) countsOf(tenant string) *fsm.Counts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.counts[tenant]
+}
+
 // update applies a committed transaction to the cache.
-func (c *rowCache) update(rows []*txRow, values []*txValue) {
+func (c *rowCache) update(rows []*txRow, values []*txValue, counts []*txCounts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range rows {
@@ -61,10 +71,13 @@ func (c *rowCache) update(rows []*txRow, values []*txValue) {
 	for _, v := range values {
 		keep(c.values, v.id, v.value, v.value != nil && len(v.value.Data) <= maxCachedValue)
 	}
+	for _, n := range counts {
+		keep(c.counts, n.tenant, new(n.counts), true)
+	}
 }
 
 // keep adds an item to a part of the cache, or removes it.
-func keep[T any](cached map[onced.ID]*T, id onced.ID, item *T, ok bool) {
+func keep[K comparable, T any](cached map[K]*T, id K, item *T, ok bool) {
 	if !ok {
 		delete(cached, id)
 		return

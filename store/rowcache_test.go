@@ -111,3 +111,15 @@ func TestCacheAfterRestore(t *testing.T) {
 		t.Errorf("a row of the new table: %v, %v", row, err)
 	}
 }
+
+// TestCachedCounts verifies that a transaction sees the counts of the last commit, and not those of one that was dropped.
+func TestCachedCounts(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	for i, want := range []fsm.Counts{{Keys: 1}, {Keys: 2}, {}} {
+		commit(t, table, uint64(i+1), func(tx *Tx) { tx.PutCounts("t", want) })
+		table.Begin().PutCounts("t", fsm.Counts{Keys: 99})
+		if got, err := table.Begin().Counts("t"); got != want || err != nil || table.db.cache.countsOf("t") == nil {
+			t.Errorf("Counts() = %+v, %v, want %+v from the cache", got, err, want)
+		}
+	}
+}

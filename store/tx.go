@@ -160,6 +160,9 @@ func (tx *Tx) Counts(tenant string) (fsm.Counts, error) {
 	if c := tx.counts[tenant]; c != nil {
 		return c.counts, nil
 	}
+	if cached := tx.db.cache.countsOf(tenant); cached != nil {
+		return *cached, nil
+	}
 	c := &txCounts{tenant: tenant}
 	err := tx.use(func(d *db) (err error) {
 		c.counts, err = d.counts(tenant)
@@ -254,6 +257,6 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 	if err := tx.table.write(w, tableState{applied: index, term: term, meta: tx.meta}); err != nil {
 		return err
 	}
-	d.cache.update(tx.putRows, tx.putValues)
+	d.cache.update(tx.putRows, tx.putValues, tx.putCounts)
 	return nil
 }
