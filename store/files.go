@@ -48,14 +48,14 @@ func (f files) publish(path string) error {
 
 // writeSynced writes a file and syncs its content, but not its directory.
 func (f files) writeSynced(path string, data []byte) error {
-	return f.writeFile(path, func(file io.Writer) error {
+	return f.writeFile(path, func(file vfs.File) error {
 		_, err := file.Write(data)
 		return err
 	})
 }
 
 // writeFile creates a file, fills it, and syncs its content.
-func (f files) writeFile(path string, fill func(io.Writer) error) error {
+func (f files) writeFile(path string, fill func(vfs.File) error) error {
 	file, err := f.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return fmt.Errorf("creating %s: %w", path, err)
@@ -70,15 +70,15 @@ func (f files) writeFile(path string, fill func(io.Writer) error) error {
 }
 
 // writeInSteps is like writeFile, but sends each step to the disk, because one large sync would delay those of other files.
-func (f files) writeInSteps(path string, size, step int64, write func(to io.Writer, n int64) error) error {
-	return f.writeFile(path, func(to io.Writer) error {
+func (f files) writeInSteps(path string, size, step int64, write func(to vfs.File, written, n int64) error) error {
+	return f.writeFile(path, func(file vfs.File) error {
 		for written := int64(0); written < size; written += step {
-			if file, ok := to.(vfs.File); ok && written > 0 {
+			if written > 0 {
 				if _, err := file.SyncTo(written); err != nil {
 					return err
 				}
 			}
-			if err := write(to, min(step, size-written)); err != nil {
+			if err := write(file, written, min(step, size-written)); err != nil {
 				return err
 			}
 		}

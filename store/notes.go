@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/onced/onced/internal/datafile"
 )
 
@@ -65,7 +67,7 @@ func (d *Dir) KeepTable() (string, error) {
 	if err := d.files.reserveSpace(backup.Size); err != nil {
 		return "", err
 	}
-	err = d.files.writeFile(path+tmpSuffix, func(file io.Writer) error {
+	err = d.files.writeFile(path+tmpSuffix, func(file vfs.File) error {
 		_, err := io.Copy(file, backup)
 		return err
 	})

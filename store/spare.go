@@ -1,9 +1,10 @@
 package store
 
 import (
-	"io"
 	"sync"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 const (
@@ -43,14 +44,15 @@ func (l *LogStore) prepareSpare() {
 // writeSpare writes the spare as long as the log is open and the disk is far from full. After an error, there is no file.
 func (l *LogStore) writeSpare() error {
 	path, zeros := l.files.path(logDir, spareFile), make([]byte, sparePage)
-	err := l.files.writeInSteps(path, l.segmentSize, spareStep, func(to io.Writer, n int64) error {
+	err := l.files.writeInSteps(path, l.segmentSize, spareStep, func(to vfs.File, written, n int64) error {
 		time.Sleep(sparePause)
 		if l.closing.Load() || l.files.guard.err() != nil {
 			return ErrClosed
 		}
 		err := l.files.reserveSpace(maxMinSpace)
-		for ; n > 0 && err == nil; n -= sparePage {
-			_, err = to.Write(zeros)
+		// Unlike Write, WriteAt does not check the free space again.
+		for end := written + n; written < end && err == nil; written += sparePage {
+			_, err = to.WriteAt(zeros, written)
 		}
 		return err
 	})

@@ -291,7 +291,7 @@ func (f files) unpack(r io.Reader, dir string) error {
 
 // unpackFile durably writes a file. It checks the space for each step, because other files can fill the disk in the meantime.
 func (f files) unpackFile(path string, content io.Reader, size int64) error {
-	return f.writeInSteps(path, size, 1<<20, func(to io.Writer, n int64) error {
+	return f.writeInSteps(path, size, 1<<20, func(to vfs.File, _, n int64) error {
 		if err := f.reserveSpace(n); err != nil {
 			return err
 		}
