@@ -14,7 +14,8 @@ const maxCachedRows = 4096
 const maxCachedValue = 64
 
 // rowCache makes most reads of a transaction unnecessary. It contains open rows, the rows of orders, small values, and the
-// counts of tenants, most of which change soon. It always matches the table: each Commit updates it, and a new table gets a new cache.
+// counts of tenants, most of which change soon.
+// It always matches the table: each Commit updates it, and a new table gets a new cache.
 type rowCache struct {
 	mu     sync.Mutex
 	rows   map[onced.ID]*fsm.Row   // open rows; the rows themselves never change

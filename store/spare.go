@@ -21,7 +21,7 @@ const (
 //
 // The first write to a block that is only allocated changes the file's metadata, so its sync must also commit the file
 // system's journal. Overwriting a block needs just one flush. Old segments are not reused for this, because erased bytes
-// must leave the disk. The log never waits for the spare, and allocates a segment if there is none.
+// must leave the disk. The log never waits for the spare. If it is not ready, the log allocates a segment instead.
 type spare struct {
 	mu    sync.Mutex // held while the file is written
 	ready bool
@@ -36,12 +36,15 @@ func (l *LogStore) prepareSpare() {
 	if l.spare.mu.TryLock() {
 		l.background.Go(func() {
 			defer l.spare.mu.Unlock()
-			l.spare.ready = l.spare.ready || l.writeSpare() == nil // If the disk is broken, the log's next write reports it.
+			if !l.spare.ready {
+				l.spare.ready = l.writeSpare() == nil // If the disk is broken, the log's next write reports it.
+			}
 		})
 	}
 }
 
-// writeSpare writes the spare as long as the log is open and the disk is far from full. After an error, there is no file.
+// writeSpare fills the spare with zeros. It stops if the log closes or the disk is nearly full.
+// If it fails, it removes the file.
 func (l *LogStore) writeSpare() error {
 	path, zeros := l.files.path(logDir, spareFile), make([]byte, sparePage)
 	err := l.files.writeInSteps(path, l.segmentSize, spareStep, func(to vfs.File, written, n int64) error {
@@ -50,7 +53,7 @@ func (l *LogStore) writeSpare() error {
 			return ErrClosed
 		}
 		err := l.files.reserveSpace(maxMinSpace)
-		// Unlike Write, WriteAt does not check the free space again.
+		// Use WriteAt, because Write would check the free space for every page.
 		for end := written + n; written < end && err == nil; written += sparePage {
 			_, err = to.WriteAt(zeros, written)
 		}
@@ -62,7 +65,8 @@ func (l *LogStore) writeSpare() error {
 	return err
 }
 
-// takeSpare gives the spare, if it is ready, the name under which createSegment writes a segment.
+// takeSpare renames the spare, so that createSegment uses it instead of a new file.
+// It does nothing if the spare is not ready.
 func (l *LogStore) takeSpare(number uint64) {
 	if !l.spare.mu.TryLock() {
 		return
@@ -74,7 +78,7 @@ func (l *LogStore) takeSpare(number uint64) {
 	}
 }
 
-// removeSpare removes the spare of a closed log. After an error, the next Open does.
+// removeSpare removes the spare of a closed log. If that fails, the next Open removes it.
 func (l *LogStore) removeSpare() {
 	if l.spare.ready && l.files.guard.err() == nil {
 		_ = l.files.Remove(l.files.path(logDir, spareFile))

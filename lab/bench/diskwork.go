@@ -20,7 +20,7 @@ func (r *workloadRun) countDiskWork(run func() (load.Result, error)) (load.Resul
 	return result, after.Since(before), err
 }
 
-// addDiskWork reports the work of the disks. There is none without --fs, or for the memory system.
+// addDiskWork reports the work of the disks. It reports nothing without --fs, or for the memory system.
 func (r *workloadRun) addDiskWork(name string, result load.Result, work disks.Counts) {
 	if work == (disks.Counts{}) {
 		return

@@ -67,7 +67,9 @@ var presets = map[string]map[string]string{
 }
 
 func parse(args []string) (o options, err error) {
-	o.callers, o.chargeCallers, o.steadyBytes = numbers{1, 16, mainCallers, 256}, numbers{defaultChargeCallers}, numbers{300, 3000}
+	o.callers = numbers{1, 16, mainCallers, 256}
+	o.chargeCallers = numbers{defaultChargeCallers}
+	o.steadyBytes = numbers{300, 3000}
 	usual := slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "growth" || name == "entries" })
 	f := flag.NewFlagSet("lab/bench/run", flag.ContinueOnError)
 	systems := f.String("systems", strings.Join(system.Names, ","), "systems to compare")

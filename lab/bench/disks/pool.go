@@ -79,7 +79,7 @@ func (p *Pool) mountedOn(dir string) *disk {
 	return p.disks[i]
 }
 
-// freeDisk returns a disk that is not mounted. It creates one if there is none.
+// freeDisk returns an unmounted disk. If all disks are in use, it creates another one.
 func (p *Pool) freeDisk() (*disk, error) {
 	if d := p.mountedOn(""); d != nil {
 		return d, nil

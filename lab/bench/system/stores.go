@@ -98,7 +98,7 @@ func startRedis(o Options) (*System, error) {
 	return s, nil
 }
 
-// startMembers starts three members of etcd or NATS, and their frontend. The program runs all of them.
+// startMembers starts three members of etcd or NATS, and their frontend. All four processes run the given program.
 func startMembers(o Options, program, kind, tables string) (*System, error) {
 	addrs, err := freeAddrs(6)
 	if err != nil {

@@ -20,7 +20,8 @@ func Named(names []string) (selected []Fault, err error) {
 		before := len(selected)
 		prefix, isPattern := strings.CutSuffix(name, "*")
 		for _, f := range Faults {
-			if f.Name == name || isPattern && strings.HasPrefix(f.Name, prefix) {
+			matchesPattern := isPattern && strings.HasPrefix(f.Name, prefix)
+			if f.Name == name || matchesPattern {
 				selected = append(selected, f)
 			}
 		}

@@ -49,7 +49,12 @@ func (h history) fill(ctx context.Context, n *nodes.Node, progress io.Writer) er
 	if err != nil {
 		return err
 	}
-	cluster := store.NewCluster{ClusterID: bootstrap.NewClusterID(), NodeID: n.Name, ServerID: peer.NewServerID(n.Name), Address: n.Peer}
+	cluster := store.NewCluster{
+		ClusterID: bootstrap.NewClusterID(),
+		NodeID:    n.Name,
+		ServerID:  peer.NewServerID(n.Name),
+		Address:   n.Peer,
+	}
 	err = h.write(ctx, &writer{table: dir.Table()}, cluster.ClusterID, progress)
 	if err == nil {
 		_, err = dir.CreateCluster(cluster)
@@ -63,7 +68,8 @@ func (h history) fill(ctx context.Context, n *nodes.Node, progress io.Writer) er
 func (h history) write(ctx context.Context, w *writer, clusterID string, progress io.Writer) error {
 	start, body := time.Now(), load.Charge(responseBytes)
 	first, gap := start.Add(-month), month/time.Duration(h.keys)
-	w.apply(first, &command.Command{Kind: &command.Command_InitCluster{InitCluster: &command.InitCluster{ClusterId: clusterID}}})
+	initCluster := &command.InitCluster{ClusterId: clusterID}
+	w.apply(first, &command.Command{Kind: &command.Command_InitCluster{InitCluster: initCluster}})
 	nextReport := start.Add(progressInterval)
 	for i := 0; i < h.keys && w.err == nil && ctx.Err() == nil; i++ {
 		at, id := first.Add(gap*time.Duration(i)), onced.ID{Tenant: tenant, Key: onced.Key(filled.Key(i))}
@@ -107,7 +113,8 @@ func (w *writer) apply(at time.Time, c *command.Command) *fsm.Row {
 		w.tx = w.table.Begin()
 	}
 	w.index++
-	results, err := fsm.Apply(w.tx, w.index, &command.Entry{Version: fsm.Version, StampMs: at.UnixMilli(), Commands: []*command.Command{c}})
+	entry := &command.Entry{Version: fsm.Version, StampMs: at.UnixMilli(), Commands: []*command.Command{c}}
+	results, err := fsm.Apply(w.tx, w.index, entry)
 	if w.err = err; err != nil {
 		return nil
 	}

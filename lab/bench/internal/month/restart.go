@@ -14,7 +14,9 @@ import (
 
 // restart kills the node under load, and measures its start and its speed without the kernel's cache, as after a power cut.
 func (m *measurement) restart(ctx context.Context) error {
-	if _, err := inBatches.send(ctx, m.large, load.Options{Duration: m.Duration / 6}); err != nil { // so that it has a log to repeat
+	// Write some keys first, so that the node has log entries to apply again.
+	beforeKill := load.Options{Duration: m.Duration / 6}
+	if _, err := inBatches.send(ctx, m.large, beforeKill); err != nil {
 		return err
 	}
 	m.large.Kill()
@@ -44,7 +46,9 @@ func (m *measurement) restart(ctx context.Context) error {
 }
 
 func (m *measurement) pairs(ctx context.Context, name string, duration time.Duration) error {
-	return m.throughput(name, func() (load.Result, error) { return singly.send(ctx, m.large, load.Options{Duration: duration}) })
+	return m.throughput(name, func() (load.Result, error) {
+		return singly.send(ctx, m.large, load.Options{Duration: duration})
+	})
 }
 
 // replays repeats random keys of the month, which no cache of the node has.
