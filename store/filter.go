@@ -40,7 +40,8 @@ type keyFilter struct {
 	left     int // the number of changes until the next build
 
 	blocks *pebble.Cache
-	lent   int64 // to blocks, in bytes
+	lent   int64       // to blocks, in bytes
+	roomy  atomic.Bool // blocks can hold Pebble's Bloom filters, which need at least 10 bits per key
 
 	builds sync.WaitGroup
 }
@@ -173,6 +174,7 @@ func (f *keyFilter) lend(keys int) {
 	bytes := min(int64(keys)*filterBitsPerKey/8, f.maxBytes)
 	f.blocks.Reserve(int(f.lent - bytes)) // A negative reservation adds room.
 	f.lent = bytes
+	f.roomy.Store(bytes >= 2*int64(keys))
 }
 
 // countFiltered returns about how many keys the filtered spaces have.

@@ -105,6 +105,7 @@ func TestFilterStaysWithinTheCache(t *testing.T) {
 }
 
 // TestNewKeysReadNoRows verifies that a table without a filter, as after a start, does not read the disk for each new key.
+// If the cache is too small for Pebble's filters, it must read the rows instead, because their blocks are much smaller.
 func TestNewKeysReadNoRows(t *testing.T) {
 	const stored, looked = 20_000, 1000
 	disk := vfs.NewMem()
@@ -120,22 +121,28 @@ func TestNewKeysReadNoRows(t *testing.T) {
 	must(t, d.Table().Purge(t.Context(), silent))
 	mustClose(t, d)
 
-	table := mustOpenMem(t, disk).Table()
-	blocks := func() int64 { return table.db.DB.Metrics().BlockCache.Count }
-	before := blocks()
-	for n := range uint64(looked) {
-		absent := id("t", "", fmtKey(n*stored/looked)+"-new")
-		if row, err := table.Row(absent); row != nil || err != nil {
-			t.Fatalf("Row(%q) = %v, %v", absent, row, err)
+	for _, room := range []int64{2 * stored, stored} {
+		d := mustOpenMem(t, disk)
+		table := d.Table()
+		table.db.filter.maxBytes = room
+		table.db.filter.lend(stored) // A build begins with this.
+		blocks := func() int64 { return table.db.DB.Metrics().BlockCache.Count }
+		before := blocks()
+		for n := range uint64(looked) {
+			absent := id("t", "", fmtKey(n*stored/looked)+"-new")
+			if row, err := table.Row(absent); row != nil || err != nil {
+				t.Fatalf("Row(%q) = %v, %v", absent, row, err)
+			}
 		}
-	}
-	if read := blocks() - before; read > 30 {
-		t.Errorf("%d new keys have read %d blocks", looked, read)
-	}
-	for n := range uint64(stored) {
-		if row, err := table.Row(keyOf(n)); row == nil {
-			t.Fatalf("row %d is missing: %v", n, err)
+		if read := blocks() - before; (read > 30) != (room == stored) {
+			t.Errorf("with room for %d bytes, %d new keys have read %d blocks", room, looked, read)
 		}
+		for n := range uint64(stored) {
+			if row, err := table.Row(keyOf(n)); row == nil {
+				t.Fatalf("row %d is missing: %v", n, err)
+			}
+		}
+		mustClose(t, d)
 	}
 }
 
