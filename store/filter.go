@@ -41,7 +41,7 @@ type keyFilter struct {
 
 	blocks *pebble.Cache
 	lent   int64       // to blocks, in bytes
-	roomy  atomic.Bool // blocks can hold Pebble's Bloom filters, which need at least 10 bits per key
+	roomy  atomic.Bool // blocks can hold Pebble's Bloom filters of the rows, which need at least 10 bits per key
 
 	builds sync.WaitGroup
 }
@@ -174,7 +174,6 @@ func (f *keyFilter) lend(keys int) {
 	bytes := min(int64(keys)*filterBitsPerKey/8, f.maxBytes)
 	f.blocks.Reserve(int(f.lent - bytes)) // A negative reservation adds room.
 	f.lent = bytes
-	f.roomy.Store(bytes >= 2*int64(keys))
 }
 
 // countFiltered returns about how many keys the filtered spaces have.
@@ -190,6 +189,7 @@ func (d *db) countFiltered() (keys int, err error) {
 	}
 	if d.filter.current.Load() == nil {
 		d.filter.lend(keys)
+		d.filter.roomy.Store(d.filter.lent >= 2*int64(keys))
 		err = d.scan(spaceLabel, count)
 	} else {
 		keys += int(max(d.filter.guards.Load(), 0))

@@ -115,6 +115,7 @@ func TestNewKeysReadNoRows(t *testing.T) {
 			for n := half; n < stored; n += 2 {
 				tx.PutRow(keyOf(n), nil, completed(n, int64(n), encodedResponse))
 			}
+			tx.PutCounts("t", fsm.Counts{Keys: stored})
 		})
 		must(t, d.Table().Flush())
 	}
@@ -125,7 +126,8 @@ func TestNewKeysReadNoRows(t *testing.T) {
 		d := mustOpenMem(t, disk)
 		table := d.Table()
 		table.db.filter.maxBytes = room
-		table.db.filter.lend(stored) // A build begins with this.
+		_, err := table.db.countFiltered() // A build begins with this.
+		must(t, err)
 		blocks := func() int64 { return table.db.DB.Metrics().BlockCache.Count }
 		before := blocks()
 		for n := range uint64(looked) {

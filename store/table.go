@@ -129,10 +129,10 @@ func (d *db) get(key []byte, read func([]byte) error) error {
 	return get(d.DB, key, read)
 }
 
-// filesLack is like keyFilter.lacks, for the time until that filter is built. Get would ignore the Bloom filters of the last
+// filesLack is like keyFilter.lacks for a row, until that filter is built. Get would ignore the Bloom filters of the last
 // level, and so read from the disk for every new key. That is still better than reading a filter that the cache cannot keep.
 func (d *db) filesLack(key []byte) bool {
-	if d.filter.current.Load() != nil || !d.filter.roomy.Load() || !isFiltered(key) {
+	if d.filter.current.Load() != nil || !d.filter.roomy.Load() || key[0] != spaceRow && key[0] != spaceValue {
 		return false
 	}
 	iter, err := d.NewIter(&pebble.IterOptions{UseL6Filters: true})
