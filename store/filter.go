@@ -177,7 +177,7 @@ func (f *keyFilter) lend(keys int) {
 }
 
 // countFiltered returns about how many keys the filtered spaces have.
-// Before the first build, it also prepares the cache for filesLack, as soon as it knows the number of rows.
+// Before the first build, it also enlarges the cache for filesLack. It does that before the slow count of the guards.
 func (d *db) countFiltered() (keys int, err error) {
 	if keys, err = d.countKeys(); err != nil {
 		return 0, err

@@ -58,6 +58,9 @@ func decodePointer(b []byte) (at int64, err error) {
 	return at, d.end("a pointer")
 }
 
+// isItemKey reports whether a key is that of a row or a value. Guards are in another space.
+func isItemKey(key []byte) bool { return key[0] == spaceRow || key[0] == spaceValue }
+
 // follow decodes the value b of an item's key in spaceRow or spaceValue. It ignores the item's time.
 func follow[T any](from source, item fsm.DueItem, b []byte, decode func([]byte) (*T, error)) (stored *T, err error) {
 	if !isPointer(b) {

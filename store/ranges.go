@@ -46,7 +46,7 @@ func (t *Table) ReadRange(from []byte) (r replicas.Range, _ error) {
 				r.End = bytes.Clone(key)
 				return errEnough
 			}
-			if key[0] != spaceRow && key[0] != spaceValue && !isGuardKey(key) {
+			if !isItemKey(key) && !isGuardKey(key) {
 				return nil
 			}
 			itemState, content := readContent(direct{s}, key, value, state.meta.Clock)

@@ -129,10 +129,14 @@ func (d *db) get(key []byte, read func([]byte) error) error {
 	return get(d.DB, key, read)
 }
 
-// filesLack is like keyFilter.lacks for a row, until that filter is built. Get would ignore the Bloom filters of the last
-// level, and so read from the disk for every new key. That is still better than reading a filter that the cache cannot keep.
+// filesLack reports whether the table certainly lacks a row or a value. It stands in for keyFilter.lacks until that filter is built.
+// Get would ignore the Bloom filters of the last level, and so read from the disk for every new key.
 func (d *db) filesLack(key []byte) bool {
-	if d.filter.current.Load() != nil || !d.filter.roomy.Load() || key[0] != spaceRow && key[0] != spaceValue {
+	if d.filter.current.Load() != nil {
+		return false
+	}
+	// Get is cheaper than reading a Bloom filter that the cache cannot keep.
+	if !isItemKey(key) || !d.filter.roomy.Load() {
 		return false
 	}
 	iter, err := d.NewIter(&pebble.IterOptions{UseL6Filters: true})

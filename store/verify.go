@@ -97,7 +97,7 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 
 // isStoredItem reports whether a key of the table has a row or a value.
 func isStoredItem(key, value []byte) bool {
-	return (key[0] == spaceRow || key[0] == spaceValue) && !isPointer(value) || key[0] == spaceDue && len(value) > 0
+	return isItemKey(key) && !isPointer(value) || key[0] == spaceDue && len(value) > 0
 }
 
 // decodeStored returns an error unless b is a complete row or value.
