@@ -64,7 +64,7 @@ func open(t *testing.T, r release, dir string) *opened {
 		o.operate("gap", "end", "--yes")
 	}
 	if o.has("backup") && !o.imported && r.since(level8) {
-		o.operate("token", "confirm", "--all")
+		o.confirmTokens()
 	}
 	if o.imported {
 		o.operate("import", "jsonl", o.path("export.jsonl"))
@@ -73,6 +73,18 @@ func open(t *testing.T, r release, dir string) *opened {
 		o.operate("backup", filepath.Join(t.TempDir(), "backup"))
 	}
 	return o
+}
+
+// confirmTokens reactivates the tokens, and waits until the status shows it. A node updates that finding in the background.
+func (o *opened) confirmTokens() {
+	o.operate("token", "confirm", "--all")
+	eventually(o.T, func() error {
+		status := encode(o.call(o.api("operator", "", "GET /v1/cluster", "")))
+		if bytes.Contains(status, []byte(onced.FindingSuspendedTokens)) {
+			return fmt.Errorf("the status still has suspended tokens: %s", status)
+		}
+		return nil
+	})
 }
 
 // migrate checks that the nodes refuse their directories, and then migrates them.
