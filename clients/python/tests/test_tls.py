@@ -67,19 +67,19 @@ class Greenlets(unittest.TestCase):
 
 
 class Workers(unittest.TestCase):
-    def check(self, server):
+    def check(self, server, body=b"{}"):
         self.addCleanup(server.stop)
         keys = new_keys()
         with ThreadPoolExecutor(8) as pool:
-            first, again = (list(pool.map(lambda key: send(server, "/charge", key=key), keys)) for _ in range(2))
+            first, again = (list(pool.map(lambda key: send(server, "/charge", body, key), keys)) for _ in range(2))
         self.assertEqual([reply.status for reply in first], [201] * len(keys))
         self.assertEqual([reply.body for reply in again], [reply.body for reply in first])
 
-    def check_gunicorn(self, *options, **more):
+    def check_gunicorn(self, *options, body=b"{}", **more):
         require("gevent")
         others = {**environment, **PATH, **more}
         node = SimpleNamespace(url=others.pop("ONCED_NODES"))
-        self.check(gunicorn("green_app:app", node, *options, **others))
+        self.check(gunicorn("green_app:app", node, *options, **others), body)
 
     def test_sync(self):
         self.check_gunicorn()
@@ -88,7 +88,9 @@ class Workers(unittest.TestCase):
         self.check_gunicorn("--threads=4")
 
     def test_gthread_with_grequests(self):
-        self.check_gunicorn("--threads=4", PATCH="grequests")
+        # With this patch, gunicorn's threads cannot wait for a body that arrives after its headers, even without onced.
+        # The accepted socket belongs to gevent's hub in the main thread.
+        self.check_gunicorn("--threads=4", body=b"", PATCH="grequests")
 
     def test_gevent(self):
         self.check_gunicorn("--worker-class=gevent")
