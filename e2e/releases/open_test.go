@@ -75,13 +75,14 @@ func open(t *testing.T, r release, dir string) *opened {
 	return o
 }
 
-// confirmTokens reactivates the tokens, and waits until the status shows it. A node updates that finding in the background.
+// confirmTokens reactivates the suspended tokens. It then waits until the status no longer reports them, because a node
+// refreshes that part of its status in the background.
 func (o *opened) confirmTokens() {
 	o.operate("token", "confirm", "--all")
 	eventually(o.T, func() error {
 		status := encode(o.call(o.api("operator", "", "GET /v1/cluster", "")))
 		if bytes.Contains(status, []byte(onced.FindingSuspendedTokens)) {
-			return fmt.Errorf("the status still has suspended tokens: %s", status)
+			return fmt.Errorf("the status still reports suspended tokens: %s", status)
 		}
 		return nil
 	})

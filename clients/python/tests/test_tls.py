@@ -67,7 +67,7 @@ class Greenlets(unittest.TestCase):
 
 
 class Workers(unittest.TestCase):
-    def check(self, server, body=b"{}"):
+    def check(self, server, body=None):
         self.addCleanup(server.stop)
         keys = new_keys()
         with ThreadPoolExecutor(8) as pool:
@@ -75,7 +75,7 @@ class Workers(unittest.TestCase):
         self.assertEqual([reply.status for reply in first], [201] * len(keys))
         self.assertEqual([reply.body for reply in again], [reply.body for reply in first])
 
-    def check_gunicorn(self, *options, body=b"{}", **more):
+    def check_gunicorn(self, *options, body=None, **more):
         require("gevent")
         others = {**environment, **PATH, **more}
         node = SimpleNamespace(url=others.pop("ONCED_NODES"))
@@ -88,8 +88,8 @@ class Workers(unittest.TestCase):
         self.check_gunicorn("--threads=4")
 
     def test_gthread_with_grequests(self):
-        # With this patch, gunicorn's threads cannot wait for a body that arrives after its headers, even without onced.
-        # The accepted socket belongs to gevent's hub in the main thread.
+        # Send no body. Once grequests has patched the sockets, only the main thread can wait on a client's connection.
+        # So gunicorn's other threads fail if a body arrives after its headers, even without onced.
         self.check_gunicorn("--threads=4", body=b"", PATCH="grequests")
 
     def test_gevent(self):
