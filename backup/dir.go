@@ -52,10 +52,7 @@ func (d Dir) write(_ context.Context, file string, content io.Reader, size int64
 	if err != nil {
 		return err
 	}
-	if _, err = io.CopyN(durable.SyncOften(f), content, size); err == nil {
-		err = f.Sync()
-	}
-	if err == nil {
+	if err = copySynced(f, content, size); err == nil {
 		err = verify(io.NewSectionReader(f, 0, size))
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
@@ -65,6 +62,20 @@ func (d Dir) write(_ context.Context, file string, content io.Reader, size int64
 		return err
 	}
 	return durable.SyncDir(string(d))
+}
+
+// copySynced syncs often, because one large sync would delay writes to a Raft log on the same disk.
+func copySynced(f *os.File, content io.Reader, size int64) error {
+	const step = 8 << 20
+	for left := size; left > 0; left -= step {
+		if _, err := io.CopyN(f, content, min(left, step)); err != nil {
+			return err
+		}
+		if err := f.Sync(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d Dir) remove(_ context.Context, file string) error {

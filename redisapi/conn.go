@@ -33,6 +33,8 @@ type conn struct {
 	readAt time.Time // when the current input was read
 	muted  bool      // the client is gone and gets no more replies, but its remaining commands run
 
+	endlessLocks map[string][]byte // their values by key; see noteLocks
+
 	interrupted atomic.Bool
 	limited     int // the command that has a time limit; see parser.unfinished
 
@@ -70,6 +72,7 @@ type (
 
 func newConn(s *Server, accepted net.Conn) *conn {
 	c := &conn{Conn: accepted, server: s, id: s.ids.Add(1), database: "0", readAt: time.Now()}
+	c.endlessLocks = map[string][]byte{}
 	if !s.AuthRequired {
 		c.tenant = DefaultUser
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -133,6 +134,41 @@ func TestAbandonedLockStillExpires(t *testing.T) {
 		b.hangUp(b.Close)
 		b.serve()
 		b.wantLife(want)
+	}
+}
+
+// TestAbandonedExpireReachesItsLock waits for the reply to SETNX, so that the pause comes between the two commands.
+func TestAbandonedExpireReachesItsLock(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		retry []string // what another client does during the pause
+		want  int64
+	}{
+		{"its lock", []string{"PING"}, 300},
+		{"a result", []string{"SET", "k", "result", "EX", "86400"}, 86400},
+		{"a result that looks like the lock", []string{"SET", "k", "running", "EX", "86400"}, 86400},
+		{"a result without an expiration", []string{"SET", "k", "result"}, -1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var frozen sync.Mutex
+			b := newBacklog(t, func(time.Time) bool {
+				frozen.Lock()
+				defer frozen.Unlock()
+				return true
+			})
+			b.other.expect(":1\n", "DEL", "k")
+			served := make(chan struct{})
+			go func() { b.serve(); close(served) }()
+			b.expect(":1\n", "SETNX", "k", "running")
+			b.expect(":1\n", "SETNX", "of another request", "running")
+			frozen.Lock()
+			b.send("EXPIRE k 300\r\n")
+			b.hangUp(b.Close)
+			b.other.do(c.retry...)
+			frozen.Unlock()
+			<-served
+			b.wantLife(c.want)
+		})
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 func (c *conn) writeValues() ([]onced.ValueResult, error) {
 	r := onced.WriteValuesRequest{Tenant: c.tenant, Scope: c.database, Writes: c.writes, MaxKeys: c.server.MaxKeys}
 	results, err := c.submit(r)
+	c.noteLocks()
 	refused, ok := errors.AsType[intake.RefusedLocks](err)
 	if !ok {
 		return results, err
@@ -31,6 +32,25 @@ func (c *conn) writeValues() ([]onced.ValueResult, error) {
 		return nil, err
 	}
 	return c.writeValues()
+}
+
+// noteLocks remembers the locks that the batch has requested without an expiration. An EXPIRE usually follows, and if the
+// client abandons that, only the value tells the lock from a retry's result.
+func (c *conn) noteLocks() {
+	const maxLocks, maxLockBytes = 256, 512
+	if len(c.endlessLocks) >= maxLocks { // This client lets its keys live forever.
+		clear(c.endlessLocks)
+	}
+	for _, w := range c.writes {
+		delete(c.endlessLocks, w.Key)
+		if setsForever(w) && w.If == onced.IfAbsent && len(w.Key)+len(w.Data) <= maxLockBytes {
+			c.endlessLocks[w.Key] = w.Data
+		}
+	}
+}
+
+func setsForever(w onced.ValueWrite) bool {
+	return w.Action == onced.SetValue && w.Expiry == onced.ExpiryTime{}
 }
 
 // submit executes writes, and leaves them to submitAbandoned if the client is gone after a pause.
@@ -68,12 +88,17 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 	c.muted = true // A client that has only half-closed the connection would read that its keys are deleted.
 	for i, w := range r.Writes {
 		condition := safeguard(w)
-		setsEndlessValue := func(earlier onced.ValueWrite) bool {
-			return earlier.Action == onced.SetValue && earlier.Key == w.Key && earlier.Expiry == onced.ExpiryTime{}
-		}
-		// A pipeline can set a value and then its first expiration, which IfLater would refuse.
-		if condition == onced.IfLater && slices.ContainsFunc(r.Writes[:i], setsEndlessValue) {
+		setsEndlessValue := func(earlier onced.ValueWrite) bool { return earlier.Key == w.Key && setsForever(earlier) }
+		lock, isLocked := c.endlessLocks[w.Key]
+		// IfLater would refuse the first expiration of a value that the client has just set.
+		switch {
+		case condition != onced.IfLater:
+		case slices.ContainsFunc(r.Writes[:i], setsEndlessValue):
 			condition = onced.IfNeverExpires
+		case isLocked:
+			condition = onced.IfNeverExpires | onced.IfEqual
+			r.Writes[i].EqualKey = w.Key
+			r.Writes[i].EqualData = lock
 		}
 		r.Writes[i].If |= condition
 	}
