@@ -131,17 +131,21 @@ func TestReportWithoutEvidence(t *testing.T) {
 	list := g.dir + "/it's $(touch pasted); `false`"
 	var out string
 	for _, run := range []struct {
-		flags, want string
-		hasCommand  bool
+		flags, want       string
+		hasCommand, fails bool
 	}{
-		{" --older-than 1ms --force", `line 3 matches no key: Charge="ch_2" Reference=""`, false},
-		{" --unmatched=9 --older-than 1h --dry-run", "skipped 2 keys younger than --older-than", false},
-		{" --unmatched=1 --older-than 1ms --dry-run", "1  successful keys have no row", false},
-		{" --unmatched=1 --older-than 1ms --force", "1 settled", true},
-		{" --unmatched=1", "1  keys stay unknown, because they have no time limit", false},
-		{" --unmatched=1 --older-than 1ms --token " + o.Token, "the report seems incomplete", true},
+		{" --older-than 1ms --force", `line 3 matches no key: Charge="ch_2" Reference=""`, false, true},
+		{" --unmatched=9 --older-than 1h --dry-run", "skipped 2 keys younger than --older-than", false, false},
+		{" --unmatched=1 --older-than 1ms --dry-run", "1  successful keys have no row", false, false},
+		{" --unmatched=1 --older-than 1ms --force", "1 settled", true, false},
+		{" --unmatched=1", "1  keys stay unknown, because they have no time limit", false, true},
+		{" --unmatched=1 --older-than 1ms --token " + o.Token, "the report seems incomplete", true, true},
 	} {
-		out, _ = g.shell(1, command+run.flags)
+		var failure error
+		out, failure = g.shell(1, command+run.flags)
+		if (failure != nil) != run.fails {
+			t.Errorf("%+v: the command ended with %v\n%s", run, failure, out)
+		}
 		_, err := os.Stat(list + ".unproven")
 		if !strings.Contains(out, run.want) || strings.Contains(out, "--from=") != run.hasCommand || (err == nil) != run.hasCommand {
 			t.Fatalf("%+v: %v\n%s", run, err, out)

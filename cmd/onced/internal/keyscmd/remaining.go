@@ -39,6 +39,7 @@ func (p *report) findRemaining(k onced.Keeper) error {
 	if err != nil {
 		return err
 	}
+	p.isIncomplete = len(proof.missing) > 0
 	isNarrowed := p.Scope != nil || p.Prefix != "" || p.Step != ""
 	for _, r := range p.selected {
 		if routeOf(r) != routeOf(p.selected[0]) {

@@ -44,7 +44,8 @@ type report struct {
 	declined  map[onced.ID]bool // the records that such a row may mean
 	unlisted  []onced.ID        // the completed records that lack a row, see mustList
 
-	unmatched, ambiguous          int // rows
+	isIncomplete                  bool // The report lacks a success. A script must notice that.
+	unmatched, ambiguous          int  // rows
 	happened, remaining, unproven []onced.Record
 	counts                        map[string]int // of rows and keys, by their line in the summary
 }
@@ -108,7 +109,10 @@ func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.R
 	if err := c.settle(a.Ctx, a, k, request, p.happened); err != nil || c.Remaining == "" {
 		return err
 	}
-	return p.writeLists()
+	if err := p.writeLists(); err != nil || !p.isIncomplete {
+		return err
+	}
+	return errors.New("the report seems incomplete, so --remaining lists no key")
 }
 
 // describe names the keys that will be completed, and adds a sample of their responses and the counts.
