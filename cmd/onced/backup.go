@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -88,7 +89,7 @@ func (c *backupCommand) download(a *cli.App, n cli.NodeAPI, file *os.File, info 
 	bar := newByteProgress(a.Stderr, "backup", response.ContentLength)
 	defer bar.Finish()
 	var writeErr error
-	to := durable.SyncOften(file)
+	to := &durable.Writer{File: file}
 	backup, err := store.VerifyBackup(io.TeeReader(response.Body, writerFunc(func(p []byte) (int, error) {
 		stalled.Reset(stallTimeout)
 		bar.Write(p)
@@ -96,6 +97,7 @@ func (c *backupCommand) download(a *cli.App, n cli.NodeAPI, file *os.File, info 
 		writeErr = err
 		return n, err
 	})))
+	writeErr = cmp.Or(writeErr, to.Wait())
 	switch {
 	case writeErr != nil:
 		return cli.Final(writeErr)

@@ -3,7 +3,6 @@ package durable
 
 import (
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 )
@@ -30,22 +29,4 @@ func SyncDir(path string) error {
 		return err
 	}
 	return errors.Join(dir.Sync(), dir.Close())
-}
-
-// SyncOften returns a writer for a large file, which syncs it every few megabytes. One large sync would delay the writes
-// of a node on the same disk. The caller must still sync the file at the end.
-func SyncOften(file *os.File) io.Writer { return &oftenSynced{file: file} }
-
-type oftenSynced struct {
-	file     *os.File
-	unsynced int
-}
-
-func (w *oftenSynced) Write(p []byte) (int, error) {
-	const step = 8 << 20
-	n, err := w.file.Write(p)
-	if w.unsynced += n; w.unsynced >= step && err == nil {
-		w.unsynced, err = 0, w.file.Sync()
-	}
-	return n, err
 }

@@ -1,6 +1,7 @@
 package transfercmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,8 +44,9 @@ func (c *Export) Run(a *cli.App) error {
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	keys, err := c.write(a, durable.SyncOften(file))
-	if err != nil {
+	to := &durable.Writer{File: file}
+	keys, err := c.write(a, to)
+	if err := cmp.Or(err, to.Wait()); err != nil {
 		return fmt.Errorf("%s was not created: %w", c.File, err)
 	}
 	if err := cli.Publish(file, c.File); err != nil {
