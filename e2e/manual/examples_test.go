@@ -79,9 +79,6 @@ func requireFramework(t *testing.T, examples string) {
 			testenv.Programs(t, program)
 		}
 	}
-	if strings.Contains(examples, "\nimport grpc\n") {
-		testenv.Python(t, "grpc")
-	}
 	if strings.Contains(examples, "\nfrom rest_framework") {
 		testenv.Python(t, "rest_framework")
 	}
