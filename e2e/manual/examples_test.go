@@ -32,6 +32,9 @@ import (
 //	<!-- test: section NAME --> stands alone, and runs the blocks below the page's heading "## NAME"
 //	<!-- test: new -->          the following blocks do not use anything from the blocks above
 //
+// The pages in testdata/excerpts run the examples that the manual shows only in part. There, {{PAGE: HEADING}} stands for the
+// first code block below that heading.
+//
 // Examples that use psql get a PostgreSQL server in DATABASE_URL.
 // Examples that use Express need a node_modules directory that contains it: ONCED_NODE_MODULES=/path/to/node_modules.
 // Those that use FastAPI, Django, or Flask need the Python packages fastapi and uvicorn, django, or flask and gunicorn.
@@ -44,7 +47,7 @@ func TestExamples(t *testing.T) {
 		}
 		t.Run(strings.TrimPrefix(path, rig.Root+"/"), func(t *testing.T) {
 			t.Parallel()
-			for part := range strings.SplitSeq(expandSections(t, text), "\n<!-- test: new -->") {
+			for part := range strings.SplitSeq(expandExcerpts(t, expandSections(t, text)), "\n<!-- test: new -->") {
 				name, _, _ := strings.Cut(strings.TrimLeft(part, "\n# "), "\n")
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
@@ -69,6 +72,19 @@ func expandSections(t *testing.T, page string) string {
 	return page
 }
 
+// expandExcerpts replaces each {{PAGE: HEADING}} with the first code block below that heading.
+func expandExcerpts(t *testing.T, text string) string {
+	for _, mark := range regexp.MustCompile(`{{(docs/.*): (.*)}}`).FindAllStringSubmatch(text, -1) {
+		block := regexp.MustCompile(`(?s)# ` + regexp.QuoteMeta(mark[2]) + "\n.*?```\\w*\n(.*?)\n```")
+		found := block.FindStringSubmatch(rig.ReadFile(t, filepath.Join(rig.Root, mark[1])))
+		if found == nil {
+			t.Fatalf("%s names no code block", mark[0])
+		}
+		text = strings.Replace(text, mark[0], found[1], 1)
+	}
+	return text
+}
+
 // requireFramework skips the test if the framework that the examples use is not installed.
 func requireFramework(t *testing.T, examples string) {
 	if strings.Contains(examples, "\nnode ") {
@@ -78,6 +94,9 @@ func requireFramework(t *testing.T, examples string) {
 		if strings.Contains(examples, "\n"+program+" ") {
 			testenv.Programs(t, program)
 		}
+	}
+	if strings.Contains(examples, "\nimport grpc\n") {
+		testenv.Python(t, "grpc")
 	}
 	if strings.Contains(examples, "\nfrom rest_framework") {
 		testenv.Python(t, "rest_framework")
