@@ -160,7 +160,7 @@ func TestClusterID(t *testing.T) {
 		c.stop(0)
 		c.wantRefusal(0, "the data directory belongs to cluster "+own)
 		c.loseDisk(0)
-		c.wantWaiting(0, "no peer belongs to cluster another")
+		c.wantRefusal(0, "no peer belongs to cluster another")
 		c.wantRefusal(c.addNode("n4", 1), "but --cluster-id is another")
 		c.peers, c.nodes = c.peers[:3], c.nodes[:3]
 

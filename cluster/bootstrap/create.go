@@ -31,8 +31,9 @@ func (b *Bootstrapper) waitForPeers(ctx context.Context) (Decision, error) {
 		b.mu.Unlock()
 		member, missing, refused := findCluster(b.cfg.ClusterID, b.otherPeers(), replies)
 		create := false
+		isAllLost := b.cfg.ClusterID != "" && !namesCluster(replies)
 		switch {
-		case refused != nil && b.cfg.ClusterID != "" && b.cfg.Replace != "":
+		case refused != nil && isAllLost && b.cfg.Replace != "":
 			// Such a node expects to start empty. While it waits, onced status can tell the operator what has happened.
 			warn.Do(func() { b.cfg.Logger.Warn(refused.Error()) })
 			missing, refused = []string{"a node that has the cluster's data"}, nil
@@ -56,6 +57,16 @@ func (b *Bootstrapper) waitForPeers(ctx context.Context) (Decision, error) {
 			return Decision{}, err
 		}
 	}
+}
+
+// namesCluster reports whether a peer belongs to any cluster.
+func namesCluster(replies map[string]reply) bool {
+	for _, r := range replies {
+		if r.hello.ClusterID != "" {
+			return true
+		}
+	}
+	return false
 }
 
 // create stores the ID of a new cluster and invites the peers to it.
