@@ -78,7 +78,11 @@ func (c *checksums) compareOnce(ctx context.Context, tally *replicas.Tally) erro
 	result := tally.Count(reports, len(others)+1)
 	// The incident comes first, because the verdict can stop this node.
 	if next := incident.With(result, onced.Instant(n.table.Meta().Clock)); next != nil {
-		n.log.Error("tables differ", "entry", own.Index, "incident", next.String())
+		message := "tables differ; the minority stops" // Operators have alerts for these texts.
+		if next.Undecided {
+			message = "tables differ and no majority agrees"
+		}
+		n.log.Error(message, "entry", own.Index, "incident", next.String())
 		if err := n.writeIncident(ctx, next); err != nil {
 			return err
 		}

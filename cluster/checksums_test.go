@@ -222,7 +222,16 @@ func (c *virtualCluster) splitWithoutThird() (leader, follower, third int) {
 
 func TestThirdNodeDecides(t *testing.T) {
 	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		logs := []*logBuffer{c.captureLog(0), c.captureLog(1), c.captureLog(2)}
+		c.stopAll()
+		for i := range c.nodes {
+			c.start(i)
+		}
+		c.waitReady()
 		leader, follower, third := c.splitWithoutThird()
+		if want := "tables differ and no majority agrees\" entry="; !strings.Contains(logs[leader].String(), want) {
+			t.Errorf("the leader has not logged %q", want)
+		}
 		c.checkReserve(follower, "earlier", "replayed")
 		if _, err := c.nodes[leader].ClearIncident(context.Background()); codeOf(err) != onced.CodeInvalidRequest {
 			t.Errorf("clearing an undecided incident: got the error %v", err)

@@ -45,6 +45,7 @@ func TestTablesDiffer(t *testing.T) {
 
 	acknowledged := retryUntilOutvoted(t, c, wrong)
 	rig.WantExit(t, &wrong.Process, 1, "but the majority has", "keep the data directory")
+	rig.WantText(t, rig.ReadFile(t, wrong.Log), "tables differ; the minority stops") // as in 1.2.0
 	c.AwaitLeader(wrong)
 	incident := "the majority outvoted " + wrong.Name + "; keys used from "
 	status := c.Await([]string{"status"}, incident).Want(t, 3, "onced incident clear")
