@@ -34,17 +34,17 @@ func buildPayoutJob(t *testing.T) string {
 	t.Log("building the clients of a release")
 	sh(root, `git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x -C "$CLONE"`)
 	sh(clone, `git init && git add . && git -c user.name=test -c user.email=test@example.com commit --quiet --no-gpg-sign -m test
-		scripts/release --clients-only 1.2.0`)
+		scripts/release --clients-only 1.3.0`)
 	t.Log("compiling examples/spring with the client from a clone")
 	sh(project, strings.ReplaceAll(installCommand(t, "Java from a clone"), "/path/to/onced", `"$CLONE"`))
 	sh(project, `cp -R "$CLONE"/examples/spring/. . && mvn --batch-mode --quiet compile && rm -r target`)
 	t.Log("building examples/spring with the jar of the release")
 	installed := filepath.Join(repository, "io/github/onced")
-	sh(filepath.Join(clone, "dist/1.2.0"), installCommand(t, "Java"))
+	sh(filepath.Join(clone, "dist/1.3.0"), installCommand(t, "Java"))
 	must(t, os.RemoveAll(installed)) // A build server has only the files in the project.
-	sh(project, `cp -R "$CLONE"/dist/1.2.0 third_party`)
+	sh(project, `cp -R "$CLONE"/dist/1.3.0 third_party`)
 	sh(project, installCommand(t, "Java on a build server"))
-	sh(project, "mvn --batch-mode --quiet -Donced.version=1.2.0 package")
+	sh(project, "mvn --batch-mode --quiet -Donced.version=1.3.0 package")
 	return filepath.Join(project, "target/payouts.jar")
 }
 

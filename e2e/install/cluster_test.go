@@ -43,7 +43,7 @@ type cluster struct {
 
 func (s *site) installCluster() *cluster {
 	if old := os.Getenv("ONCED_OLD_BINARY"); old != "" {
-		s.host.run("cd ../1.1.0; dpkg-deb --raw-extract *.deb ../old; install %q ../old/usr/bin/onced; dpkg-deb -Znone --build ../old *.deb", old)
+		s.host.run("cd ../1.2.0; dpkg-deb --raw-extract *.deb ../old; install %q ../old/usr/bin/onced; dpkg-deb -Znone --build ../old *.deb", old)
 	}
 	c := &cluster{s, []machine{s.boot("n1"), s.boot("n2"), s.boot("n3")}, []machine{s.boot("app1"), s.boot("app2")}}
 	for _, m := range slices.Concat(c.nodes, c.gateways) {
@@ -135,7 +135,7 @@ func (c *cluster) replace(m machine, load *load) {
 	// Without n1, the cluster needs the vote of the new node.
 	c.nodes[0].removePackage(c.documented("Remove the package"))
 	load.awaitCharges("replaced " + m.name + ", and purged the package on n1")
-	c.nodes[0].run("dpkg --install /dist/1.2.0/*.deb; systemctl enable --now onced")
+	c.nodes[0].run("dpkg --install /dist/1.3.0/*.deb; systemctl enable --now onced")
 	c.awaitHealthy()
 	load.awaitCharges("reinstalled n1 with its data")
 }

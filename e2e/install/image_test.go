@@ -25,15 +25,15 @@ gateway:
 // TestPayouts in e2e/frameworks covers the Java client.
 func (s *site) installClients() shell {
 	h := host(s.t, s.t.TempDir())
-	h.run("cp %q/1.2.0/onced-* %q/e2e/install/testdata/* .; echo {} >package.json; /usr/bin/python3 -m venv venv", s.dist, s.repository)
+	h.run("cp %q/1.3.0/onced-* %q/e2e/install/testdata/* .; echo {} >package.json; /usr/bin/python3 -m venv venv", s.dist, s.repository)
 	h.run("export npm_config_offline=true\n%s", s.documented("Node.js"))
-	h.expect("...onced@1.2.0", `node -e 'require("onced"); import("onced/fetch-once")'; npm ls`)
+	h.expect("...onced@1.3.0", `node -e 'require("onced"); import("onced/fetch-once")'; npm ls`)
 	h.run("export PIP_NO_INDEX=1; . venv/bin/activate\n%s", s.documented("Python"))
-	h.expect("...Version: 1.2.0\n...", "venv/bin/python -c 'from onced import send_once'; venv/bin/pip show onced")
+	h.expect("...Version: 1.3.0\n...", "venv/bin/python -c 'from onced import send_once'; venv/bin/pip show onced")
 
 	// The Go client's release is a tag. It must not get into the developer's module cache, which only provides the dependencies.
-	host(s.t, s.repository).run("git tag --no-sign v1.2.0; go mod download")
-	h.expect("github.com/onced/onced v1.2.0", `export GOPROXY=file://$(go env GOMODCACHE)/cache/download
+	host(s.t, s.repository).run("git tag --no-sign v1.3.0; go mod download")
+	h.expect("github.com/onced/onced v1.3.0", `export GOPROXY=file://$(go env GOMODCACHE)/cache/download
 		export GOMODCACHE=%q GOFLAGS=-modcacherw GOSUMDB=off GOWORK=off GIT_ALLOW_PROTOCOL=file
 		go mod init example.com/shop
 		%s%s
@@ -47,11 +47,11 @@ func (s *site) installClients() shell {
 // and retries the payments at a new one that has the same volume.
 func (s *site) payWithImage(clients shell) {
 	// The tag must be free, because the test removes it.
-	image := "onced:1.2.0-" + arch
+	image := "onced:1.3.0-" + arch
 	plain, bank, first, second := uniqueName("plain"), uniqueName("provider"), uniqueName("first"), uniqueName("second")
 	s.host.expect("", "docker images --quiet %s", image)
 	defer s.host.run("for c in %s %s %s %s; do docker rm --force --volumes $c; done; docker rmi --force %s", plain, bank, second, first, image)
-	s.host.expect("...onced v1.2.0\n...", "%s", s.documented("Container image"))
+	s.host.expect("...onced v1.3.0\n...", "%s", s.documented("Container image"))
 	serve := func(container, options, command string) {
 		s.host.run("docker run --detach --read-only --name %s %s %s %s", container, options, image, command)
 		s.host.await("docker inspect --format '{{.State.Health.Status}}' %s | grep -x healthy", container)

@@ -13,7 +13,7 @@ import (
 // TestInstall runs the commands of docs/install.md that use the files of a release, and takes a cluster from its
 // installation to its removal.
 //
-// The cluster is upgraded from release 1.1.0 to 1.2.0, which are both built from the working tree. To start with a
+// The cluster is upgraded from release 1.2.0 to 1.3.0, which are both built from the working tree. To start with a
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
 	requireDocker(t)
@@ -25,7 +25,7 @@ func TestInstall(t *testing.T) {
 	m.run("%s", s.documented("Check the files"))
 	s.installRPM(m)
 	s.checkInstances()
-	m.expect("onced v1.2.0\n...", "%s", s.documented("Binary"))
+	m.expect("onced v1.3.0\n...", "%s", s.documented("Binary"))
 
 	c := s.installCluster()
 	load := startLoad(t, c.gateways)
@@ -65,11 +65,11 @@ func (s *site) installRPM(m machine) {
 	s.t.Log("rpm installed, upgraded, and removed the package")
 }
 
-// upgradePackage installs release 1.2.0, and checks that the service is not affected.
+// upgradePackage installs release 1.3.0, and checks that the service is not affected.
 func (m machine) upgradePackage(service, install string) {
 	before := m.pid(service)
 	m.expect("...still runs the previous version...", "%s", install)
-	m.expect("enabled\nonced v1.2.0\n...", "systemctl is-enabled %s; onced version", service)
+	m.expect("enabled\nonced v1.3.0\n...", "systemctl is-enabled %s; onced version", service)
 	if m.pid(service) != before {
 		m.t.Fatalf("%s: the package restarted %s", m.name, service)
 	}

@@ -14,7 +14,7 @@ import (
 // site is a private network for Debian machines, which have the files of two releases in /dist.
 type site struct {
 	t                *testing.T
-	host             shell // runs in the directory of release 1.2.0
+	host             shell // runs in the directory of release 1.3.0
 	repository, dist string
 	image, network   string
 	commands         map[string]string // of docs/install.md, by heading
@@ -24,9 +24,9 @@ type site struct {
 // newSite builds the releases and the image. The options are those of docker network create.
 func newSite(t *testing.T, options ...string) *site {
 	repository := commitCopy(t)
-	buildRelease(t, repository, "1.1.0")
+	buildRelease(t, repository, "1.2.0")
 	s := &site{
-		t: t, host: host(t, buildRelease(t, repository, "1.2.0")), repository: repository, dist: repository + "/dist",
+		t: t, host: host(t, buildRelease(t, repository, "1.3.0")), repository: repository, dist: repository + "/dist",
 		image: os.Getenv("ONCED_INSTALL_IMAGE"), network: uniqueName("network"), commands: map[string]string{}, used: map[string]bool{},
 	}
 	block := regexp.MustCompile("(?s)```sh\n(.*?)```")
@@ -72,9 +72,9 @@ func (s *site) documented(heading string) string {
 	return s.commands[heading]
 }
 
-// forOldRelease returns commands that install release 1.1.0 on a machine instead of 1.2.0.
+// forOldRelease returns commands that install release 1.2.0 on a machine instead of 1.3.0.
 func forOldRelease(commands string) string {
-	return "cd /dist/1.1.0\n" + strings.ReplaceAll(commands, "1.2.0", "1.1.0")
+	return "cd /dist/1.2.0\n" + strings.ReplaceAll(commands, "1.3.0", "1.2.0")
 }
 
 func (s *site) address(container string) string {
@@ -87,7 +87,7 @@ type machine struct {
 	container, ip string
 }
 
-// boot starts a machine whose home directory contains the files of release 1.2.0. The options are those of docker run.
+// boot starts a machine whose home directory contains the files of release 1.3.0. The options are those of docker run.
 func (s *site) boot(name string, options ...string) machine {
 	m := machine{container: uniqueName(name)}
 	m.shell = shell{s.t, name, []string{"docker", "exec", "--workdir", "/root", "--env", "BASH_ENV=/root/env", m.container}}
@@ -106,7 +106,7 @@ func (s *site) boot(name string, options ...string) machine {
 		m.container, name, s.network, s.dist, strings.Join(options, " "), s.image)
 	m.ip = s.address(m.container)
 	m.await("systemctl is-active multi-user.target")
-	m.run("ln -s /dist/1.2.0/* .; ! command -v go onced")
+	m.run("ln -s /dist/1.3.0/* .; ! command -v go onced")
 	return m
 }
 

@@ -39,11 +39,11 @@ func (p *production) renew() {
 
 func (p *production) upgrade() {
 	for _, m := range slices.Concat(p.nodes, p.services, []machine{p.laptop}) {
-		m.run("dpkg --install /dist/1.2.0/*.deb")
+		m.run("dpkg --install /dist/1.3.0/*.deb")
 	}
 	p.step("upgrade")
 	p.awaitHealthy()
-	p.operator.expect("3", "onced status | grep -cF v1.2.0")
+	p.operator.expect("3", "onced status | grep -cF v1.3.0")
 	p.step("upgrade gateways")
 	for _, m := range p.services {
 		m.awaitGateway()
@@ -54,7 +54,7 @@ func (p *production) upgrade() {
 // replaceMachine turns off the machine of n3, and gives the node one with another address.
 func (p *production) replaceMachine() {
 	p.site.host.run("docker kill %s", p.nodes[2].container)
-	p.nodes[2] = p.bootNode("node4", "10.0.0.4", "1.2.0")
+	p.nodes[2] = p.bootNode("node4", "10.0.0.4", "1.3.0")
 	p.inline("onced renew n3=10.0.0.4")
 	p.step("nodes")
 	p.inline("source onced-setup/env")

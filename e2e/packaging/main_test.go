@@ -172,10 +172,10 @@ var releaseTool = shared(func() (string, error) {
 	return path, err
 })
 
-// addRelease copies the clients of release 1.2.0 to the shell's directory.
+// addRelease copies the clients of release 1.3.0 to the shell's directory.
 func (s shell) addRelease(t *testing.T) {
 	t.Helper()
-	newProject(t).run(t, `git clone "$1" . && "$2" --clients-only 1.2.0 && cp dist/1.2.0/onced-* "$3"`, repository(t), releaseTool(t), s.dir)
+	newProject(t).run(t, `git clone "$1" . && "$2" --clients-only 1.3.0 && cp dist/1.3.0/onced-* "$3"`, repository(t), releaseTool(t), s.dir)
 }
 
 var binary = shared(func() (string, error) { return testenv.Binary(scratch) })

@@ -21,7 +21,7 @@ func signingProject(t *testing.T) shell {
 }
 
 // buildSigned is a script that builds a release with the key $1.
-const buildSigned = `PATH=$PWD/bin && cd clone && "$RELEASE" --clients-only --signing-key "$1" 1.2.0`
+const buildSigned = `PATH=$PWD/bin && cd clone && "$RELEASE" --clients-only --signing-key "$1" 1.3.0`
 
 func TestSignature(t *testing.T) {
 	begin(t)
@@ -31,11 +31,11 @@ func TestSignature(t *testing.T) {
 	// A user's shell continues after a command has failed.
 	verify := "set +e\n" + strings.ReplaceAll(documented(t, "Verify the signature"), "/path/to", builder.dir)
 
-	const changeFile, signAgain = "echo >>onced-1.2.0.tgz\n", "rm SHA256SUMS.sig; ssh-keygen -Y sign "
+	const changeFile, signAgain = "echo >>onced-1.3.0.tgz\n", "rm SHA256SUMS.sig; ssh-keygen -Y sign "
 	for _, c := range []struct{ name, change, wantError string }{
 		{"all files", "", ""},
 		{"some files", "rm *.whl", ""},
-		{"changed file", changeFile, "onced-1.2.0.tgz: FAILED"},
+		{"changed file", changeFile, "onced-1.3.0.tgz: FAILED"},
 		{"changed checksums", changeFile + "sha256sum onced-* >SHA256SUMS", "Could not verify signature"},
 		{"another key", signAgain + `-f "$1/other-key" -n onced-release SHA256SUMS`, "Could not verify signature"},
 		{"another purpose", signAgain + `-f "$1/release-key" -n file SHA256SUMS`, "Could not verify signature"},
@@ -43,11 +43,11 @@ func TestSignature(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newProject(t).with("LC_ALL=C")
-			s.run(t, `cp "$1"/clone/dist/1.2.0/* .`+"\n"+c.change, builder.dir)
+			s.run(t, `cp "$1"/clone/dist/1.3.0/* .`+"\n"+c.change, builder.dir)
 			out, err := s.try(verify)
 			if c.wantError != "" {
 				wantError(t, err, c.wantError)
-			} else if err != nil || !strings.Contains(out, "onced-1.2.0.tgz: OK") {
+			} else if err != nil || !strings.Contains(out, "onced-1.3.0.tgz: OK") {
 				t.Errorf("got %q, %v, want a verified file", out, err)
 			}
 		})
