@@ -118,6 +118,7 @@ func TestLongOutageSparesPatientCalls(t *testing.T) {
 
 		n.set(always(refuse))
 		wantReserve(t, c, "first", 0, onced.CodeUnavailable, 9*time.Second, 10*time.Second)
+		time.Sleep(2 * time.Second) // A call can give up one pause before its deadline.
 		err = wantReserve(t, c, "second", 0, onced.CodeUnavailable, 0, 0)
 		if refused := onced.AsProblem(err).Refused; refused != intake.NoLeader {
 			t.Errorf("got the reason %q", refused)
@@ -127,6 +128,23 @@ func TestLongOutageSparesPatientCalls(t *testing.T) {
 		go func() { holder <- c.Release(t.Context(), onced.ReleaseRequest{ID: keyOf("held"), Owner: "o"}) }()
 		wantReserve(t, c, "with a longer wait", time.Minute, "", 3*time.Second, 4*time.Second)
 		wantCode(t, <-holder, "")
+	})
+}
+
+func TestShortTimeoutWaitsDuringRestart(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		n, c := newOutage(t, threeNodes[:1])
+		defer finish(t, c, n.network)
+		wantReserve(t, c, "before", 0, "", 0, 0)
+		n.set(always(refuse))
+		for began := time.Now(); time.Since(began) < 9*time.Second; {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := c.Reserve(ctx, reserveOf("new"))
+			cancel()
+			if onced.AsProblem(err).Refused != "" {
+				t.Fatalf("a call was refused at once after %s", time.Since(began))
+			}
+		}
 	})
 }
 

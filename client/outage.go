@@ -20,8 +20,8 @@ import (
 // ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
 // short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 
-// outageSlack makes sure that the next call is refused at once, although a call can give up one pause before its deadline.
-const outageSlack = 1500 * time.Millisecond
+// minOutage is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
+const minOutage = 10 * time.Second
 
 // nodeWatch probes a node until it responds.
 type nodeWatch struct {
@@ -54,7 +54,7 @@ func (k *call) hurries(ctx context.Context) bool {
 	deadline, _ := ctx.Deadline()
 	wait := k.remainingWait()
 	timeout := time.Until(deadline) - wait
-	return k.client.outage() > max(wait, timeout-outageSlack) && !isNested(ctx)
+	return k.client.outage() > max(wait, timeout, minOutage) && !isNested(ctx)
 }
 
 // outlasts reports whether the call goes on although node i has turned its key away.

@@ -1355,8 +1355,8 @@ const watchPause = 300
 const roundTime = tryTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
-// A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
-const outageSlack = 1500
+// This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
+const minOutage = 10_000
 
 /** @type {() => boolean} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
 const isNested = () => Boolean(frames.getStore()) || enclosingCalls().length > 0
@@ -1413,7 +1413,7 @@ class Outage {
   hurries(wait, timeout) {
     if (!this.indexes.every(index => this.isDown(index)) || isNested()) return false
     const since = Math.max(...this.watchAll().map(watch => watch.began))
-    return performance.now() - since > Math.max(wait, timeout - outageSlack)
+    return performance.now() - since > Math.max(wait, timeout, minOutage)
   }
 
   /** @returns {Watch[]} */
@@ -8053,4 +8053,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.031697dd732109b5')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.7cc8299145dab449')] ??= module.exports

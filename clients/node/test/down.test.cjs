@@ -115,11 +115,11 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
       const { client, state, close, key } = await setUp(t, 3)
       client.timeout = 2000
       state.fault = () => fault
-      const errors = []
+      const [errors, began] = [[], performance.now()]
       while (!errors.at(-1)?.refused && !t.signal.aborted) {
         errors.push(await client.reserve(key, { wait: '1s' }).catch(error => error))
       }
-      assert.ok(errors.length > 1)
+      assert.ok(performance.now() - began > 10_000, 'a restart would not be bridged')
       assert.match(errors.at(-1).message, /all nodes are down/)
       state.tries = []
       await assert.rejects(client.reserve(key, { wait: '1s' }), { code: 'unavailable' })
@@ -144,9 +144,10 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
 
     client.timeout = 30_000
     await client.once(randomUUID(), async () => {
-      client.timeout = 1000
+      client.timeout = 12_000
       state.fault = () => 'break'
       await assert.rejects(client.get(key))
+      client.timeout = 1000
       const error = await client.reserve(randomUUID()).catch(error => error)
       state.fault = () => {}
       client.timeout = 30_000

@@ -9,6 +9,7 @@ import time
 import unittest
 import uuid
 from concurrent import futures
+from unittest import mock
 
 from support import Node, eventually, onced
 
@@ -93,6 +94,7 @@ class Down(unittest.TestCase):
                 self.assertEqual(self.error_of(wait=5.5).code, "request_in_progress")
                 self.assertEqual(self.tries, [(0, False), (0, True)])
 
+    @mock.patch.object(onced, "_MIN_OUTAGE", 0)
     def test_a_node_with_slow_connections_is_found_again(self):
         self.connect(1)
         self.fault = lambda index: "refuse"
@@ -116,6 +118,7 @@ class Down(unittest.TestCase):
         self.assertEqual(self.error_of(wait=0.5).code, "request_in_progress")
         self.assertEqual(self.tries, [(0, False), (0, False), (0, True)])
 
+    @mock.patch.object(onced, "_MIN_OUTAGE", 0)
     def test_new_keys_are_refused_at_once_after_a_whole_wait(self):
         for fault in "refuse", "freeze":
             with self.subTest(fault):
@@ -129,6 +132,16 @@ class Down(unittest.TestCase):
                 self.fault = lambda index: None
                 self.assertFalse(self.client.reserve(uuid.uuid4().hex)["replayed"])
 
+    def test_a_short_timeout_waits_during_a_restart(self):
+        self.connect(1)
+        self.fault = lambda index: "refuse"
+        [address] = self.client.nodes
+        eventually(lambda: self.error_of(timeout=0.2) and onced._is_down(address))
+        for age, detail in (2, "in time"), (11, "all nodes are down"):
+            address.watch.began = time.monotonic() - age
+            self.assertIn(detail, self.error_of(timeout=0.2).detail)
+
+    @mock.patch.object(onced, "_MIN_OUTAGE", 0)
     def test_a_short_restart_is_bridged(self):
         self.connect(3)
         self.fault = lambda index: "refuse"
@@ -137,6 +150,7 @@ class Down(unittest.TestCase):
         self.fault = lambda index: time.monotonic() < end and "refuse"
         self.assertFalse(self.client.reserve(self.key, wait=30, timeout=1)["replayed"])
 
+    @mock.patch.object(onced, "_MIN_OUTAGE", 0)
     def test_a_nested_call_keeps_trying(self):
         def work():
             self.fault = lambda index: "refuse"

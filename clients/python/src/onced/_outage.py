@@ -31,8 +31,8 @@ from ._transport import _Node
 _WATCH_PAUSE = 0.3
 _WATCH_TIME = 600  # after which a watch ends if nobody has needed it
 _CHECK_PAUSE = 1  # between the probes for a try that waits
-# A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
-_OUTAGE_SLACK = 1.5
+# This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
+_MIN_OUTAGE = 10
 
 
 class _NodeWatch(threading.Thread):
@@ -132,7 +132,7 @@ def _hurries(binding: _Binding, wait: float, timeout: float) -> bool:
         return False
     _watch_nodes(binding, binding.nodes)
     since: float = max(node.watch.began for node in binding.nodes)
-    return time.monotonic() - since > max(wait, timeout - _OUTAGE_SLACK)
+    return time.monotonic() - since > max(wait, timeout, _MIN_OUTAGE)
 
 
 def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:

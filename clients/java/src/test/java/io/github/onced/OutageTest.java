@@ -59,13 +59,13 @@ class OutageTest {
         down = List.of(0, 1, 2);
         try (var nodes = start(3, "", 0); var onced = new Onced.Builder(Map.of(), Duration.ofSeconds(2))
                 .nodes(nodes.urls.toArray(String[]::new)).token(nodes.token).clusterId(pin).build()) {
-            long began = System.nanoTime();
-            assertRefused(onced);
-            assertTrue(System.nanoTime() - began > 1_900_000_000, "a short restart would not be bridged");
+            long first = System.nanoTime();
+            long began;
             do { // The class has a time limit.
                 began = System.nanoTime();
                 assertRefused(onced);
             } while (System.nanoTime() - began > 1_900_000_000);
+            assertTrue(began - first > 9_900_000_000L, "a restart would not be bridged");
             down = List.of();
             if (!pin.isEmpty()) {
                 assertEquals(7, run(onced));
