@@ -70,7 +70,8 @@ const joinShutdown = () => delayServers(() => {
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
 function registerResumes(poller) {
   joinShutdown()
-  return startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling)
+  // An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see.
+  return detached(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
 }
 
 /** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
@@ -101,7 +102,7 @@ function startPoller(poller, polling) {
   for (const other of replaced) Object.assign(other, { replacedBy: registration }).stop?.()
   registration.owners.add(registration).add(client)
   registrations.add(registration)
-  if (poller.polls !== false) detached(() => poll(registration, polling, controller.signal))
+  if (poller.polls !== false) poll(registration, polling, controller.signal)
   return registration
 }
 
@@ -109,7 +110,8 @@ function startPoller(poller, polling) {
 const pollersOf = client => [...registrations].filter(registration => registration.client === client)
 
 /**
- * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive.
+ * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive. Only its polls
+ * are detached, because a lookup and its log can need the AsyncLocalStorage of the code that has registered them.
  * @param {Poller} poller
  * @param {typeof lookupPolling} polling
  * @param {AbortSignal} signal
@@ -127,7 +129,8 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
-      const { questions, poll_after: after } = await client.questions({ ...query, limit: slots - running.size }, signal)
+      const ask = client.questions.bind(client, { ...query, limit: slots - running.size }, signal)
+      const { questions, poll_after: after } = await detached(ask)
       if (signal.aborted || shutdown.isStopping()) return
       for (const question of questions ?? []) {
         /** @type {Promise<unknown>} */

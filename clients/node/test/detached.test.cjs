@@ -71,6 +71,18 @@ describe('work that a request starts', { timeout: 60_000 }, () => {
     })
   }
 
+  it('runs a background lookup in the context that has registered it', async t => {
+    const [client, context, key] = [newClient(t), deferred(), randomUUID()]
+    const find = () => {
+      context.resolve(trace.getStore())
+      return 'paid'
+    }
+    const lookup = trace.run('application', () => client.lookup('charges', find))
+    const fail = () => { throw new Error('the provider has failed') }
+    await assert.rejects(inRequest(() => client.once(key, fail, { lookup, timeout: '1s' })))
+    assert.equal(await context, 'application')
+  })
+
   it('reports observed requests in no context', async t => {
     const context = contextOf(t, '/v1/reports')
     await serve(t, { mode: 'observe' }, '/charge')
