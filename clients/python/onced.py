@@ -515,25 +515,17 @@ def _dump_model(model: Any, method: str, problems: list[Any]) -> Any:
 
 
 def _lacks(parts: Any) -> Any:
-    """Yields a description of each row whose dump lacks fields, and whether it is emptied: it had one of them before."""
+    """Yields a description of each row whose dump lacks fields, and whether a commit or a rollback has emptied it."""
     for part, kind, annotation in parts:
         if row := _attributes_of(part).get("_sa_instance_state"):
-            lost = {field.key for field in row.mapper.column_attrs if _was_unloaded(row, field)}
+            # A flush also expires columns, such as one that an SQL expression has set, but never the primary key.
+            is_emptied = row.mapper.get_property_by_column(row.mapper.primary_key[0]).key in row.expired_attributes
+            lost = set(row.mapper.column_attrs.keys() if is_emptied else ())
             # In a field whose type is a base model, pydantic dumps only the fields of the base.
             declared = (_dumped_fields(base) for base in kind.__mro__ if _mentions(annotation, base))
             dumped = next(filter(None, declared), _dumped_fields(kind) or lost)
             if names := dumped - _attributes_of(part).keys():
                 yield f"a {kind.__name__} whose fields {sorted(names)} are not loaded", bool(names & lost)
-
-
-def _was_unloaded(row: Any, field: Any) -> bool:
-    """Reports whether a row has lost the value of a column. SQLAlchemy also calls some expired that it never had."""
-    column = field.columns[0]
-    # A query for a base class omits the columns of subclasses. The callables are those of defer and load_only.
-    is_deferred = field.deferred or field.parent.inherits or field.key in row.callables
-    is_generated = (getattr(column, "server_default", True)  # An SQL expression has no such attribute.
-                    or column.server_onupdate or column.onupdate or getattr(column.default, "is_clause_element", False))
-    return field.key in row.expired_attributes and (row.expired or not (is_deferred or is_generated))
 
 
 def _mentions(annotation: Any, kind: type) -> bool:

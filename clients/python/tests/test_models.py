@@ -172,9 +172,15 @@ class Case(unittest.TestCase):
         orm.object_session(row).expire(row, [name])
         return row
 
+    def incremented(self, kind=Payout):
+        row = self.loaded(kind)
+        row.amount = kind.amount + 1
+        orm.object_session(row).flush()
+        return row
+
     def partly_refreshed(self, kind=Payout):
         row = self.expired(kind)
-        orm.object_session(row).refresh(row, ["id"])
+        orm.object_session(row).refresh(row, ["note"])
         return row
 
     def rolled_back(self):
@@ -215,21 +221,22 @@ class Case(unittest.TestCase):
             return session.get(kind, self.loaded(kind).id, options=[orm.defer(kind.note)])
 
     def emptied(self):
-        """Yields values whose dumps lack a field that the row had, and its name."""
+        """Yields values whose rows a commit or a rollback has emptied, and the name of a field."""
         for nest in NESTINGS:
-            for create in self.expired, self.partly_expired, self.partly_refreshed, self.rolled_back, self.closed:
+            for create in self.expired, self.partly_refreshed, self.rolled_back, self.closed:
                 yield nest(create()), "amount"
         for kind in Computed, Wrapped, Overridden, Copying, Generated:
             yield self.expired(kind), "amount"
-            yield self.partly_refreshed(kind), "amount"
-        yield Public(rows=[self.partly_expired(Generated)]), "amount"
+        yield Public(rows=[self.partly_refreshed(Generated)]), "amount"
         yield self.expired(Defaulted), "amount"
 
-    def never_loaded(self):
-        """Yields values whose dumps lack only fields that the row never had or that the database sets, and a name."""
+    def incomplete(self):
+        """Yields values whose dumps lack only some fields, such as those that the database sets, and a name."""
         for nest in NESTINGS:
             yield nest(self.deferred()), "note"
             yield nest(self.updated(Session.flush)), "updated"
+            yield nest(self.incremented()), "amount"
+            yield nest(self.partly_expired()), "amount"
         yield self.updated(Session.commit), "triggered"
         yield self.inserted(Generated), "created"
         yield self.inserted(Unassigned), "reason"
@@ -243,13 +250,14 @@ class Case(unittest.TestCase):
         yield from (self.deferred(Excluded), self.queried(Transfer, saved_as=Wire), self.inserted(Wire))
         yield Public(row=self.updated(Session.commit), rows=[self.partly_expired(Unassigned, "reason")])
         yield from (self.expired(kind) for kind in (Serialized, Reading))
+        yield self.incremented(Reading)
         yield Reference(content=self.expired())
         yield Payout(amount=10)
 
 
 class Requests(Case):
     def test_warning(self):
-        for request, name in itertools.chain(self.emptied(), self.never_loaded()):
+        for request, name in itertools.chain(self.emptied(), self.incomplete()):
             self.warned.clear()
             with self.subTest(type(request)), self.assertLogs(self.client.log) as logs:
                 self.assertEqual(self.client.once(next(self.keys), lambda: "paid", request), "paid")
@@ -298,7 +306,7 @@ class Results(Case):
 
     def test_stored_with_a_warning(self):
         omitting = [self.deferred(Serialized), self.deferred(Overridden)]
-        for (result, name), key in zip([*self.never_loaded(), *((row, "note") for row in omitting)], self.keys):
+        for (result, name), key in zip([*self.incomplete(), *((row, "note") for row in omitting)], self.keys):
             self.warned.clear()
             with self.subTest(name, kind=type(result)), self.assertLogs(self.client.log) as logs:
                 first = self.client.once(key, mock.Mock(return_value=result))
