@@ -684,12 +684,12 @@ class _NotRun(TypeError):
                 "work, and use AsyncClient if it is asynchronous")
 
 
-def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
+def _store_result(result: Any, log: logging.Logger, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
     try:
-        response = _encode_result(result)
+        response = _encode_result(result, log)
         return response, _stored_result({"response": response})
     except _NotRun:
         raise
@@ -698,9 +698,9 @@ def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[d
         return _encode_response(200, [], None), result
 
 
-def _encode_result(result: Any) -> dict[str, Any]:
+def _encode_result(result: Any, log: logging.Logger) -> dict[str, Any]:
     """Returns the response that stores a result, or raises an error if that is impossible."""
-    text, shape = _to_json(result)
+    text, shape = _result_json(result, log)
     headers = [("content-type", "application/json")]
     if shape:
         types = json.dumps(shape, separators=(",", ":"))
@@ -726,13 +726,17 @@ def _stored_result(stored: dict) -> Any:
     return _restore(json.loads(body.decode()), shape)
 
 
-def _refuse_emptied(lack: str, is_emptied: bool) -> None:
-    if is_emptied:
-        raise TypeError(f"{lack} cannot be stored; call session.refresh first")
-    _warn_once(logging.getLogger("onced"), lack, f"a result is stored with {lack}")
+def _result_json(result: Any, log: logging.Logger) -> tuple[str, Any]:
+    """Is like _to_json. It refuses an emptied row, and warns of one that lacks some fields."""
+    def on_lack(lack: str, is_emptied: bool) -> None:
+        if is_emptied:
+            raise TypeError(f"{lack} cannot be stored; call session.refresh first")
+        _warn_once(log, lack, f"a result is stored with {lack}")
+
+    return _to_json(result, on_lack)
 
 
-def _to_json(value: Any, on_lack: Callable = _refuse_emptied) -> tuple[str, Any]:
+def _to_json(value: Any, on_lack: Callable) -> tuple[str, Any]:
     """Returns a value as JSON, and its shape. It calls on_lack for each row in it whose dump lacks fields."""
     with contextlib.suppress(TypeError):
         return json.dumps(value), None
@@ -1509,7 +1513,6 @@ def _path(key, call, scope) -> str:
         raise TypeError(f"the key is {key!r}; expected a string")
     escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
     path = f"/v1/keys/{escaped}/{call}".rstrip("/")
-    _text_for("scope", scope)
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
 
 
@@ -1598,7 +1601,7 @@ class _Member:
         lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
         if not lane.enter(self) or self.held and not client._binding.hold(self.held):
             return None
-        tenant = None if self.account is None else tenant_of(_account_name(self.account))
+        tenant = None if self.account is None else tenant_of(_account_name(self.account, client.log))
         self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})
         return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
 
@@ -3182,7 +3185,7 @@ class _Finder:
     callbacks: _Callbacks | None = None  # Without this, the function runs in the thread of its caller.
 
     def __init__(self, client: Client, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 encode: Callable[[Any, logging.Logger], dict[str, Any]] | None = None,
                  declined: Callable[[Any], Any] | None = None) -> None:
         _check_declined(declined)
         if not callable(function):
@@ -3245,7 +3248,7 @@ class _Finder:
             if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
-            response = _mark_if_declined(self.encode(found), found, self.declined, self.client.log)
+            response = _mark_if_declined(self.encode(found, self.client.log), found, self.declined, self.client.log)
             return {"outcome": "executed", "response": response}, found
         except (Exception, asyncio.CancelledError) as error:
             self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
@@ -3260,7 +3263,7 @@ class _FoundResponses:
     not_replayed: frozenset[str]
     omit: bool
 
-    def __call__(self, found: Any) -> dict[str, Any]:
+    def __call__(self, found: Any, log: logging.Logger) -> dict[str, Any]:
         if not isinstance(found, Mapping) or "status" not in found or set(found) - {"status", "headers", "body"}:
             raise TypeError('the lookup of a middleware must return a response, such as {"status": 201, "body": '
                             'charge} with optional "headers", or onced.NOT_FOUND')
@@ -3278,7 +3281,7 @@ class _FoundResponses:
         elif isinstance(body, str):
             kind, data = "text/plain; charset=utf-8", body.encode()
         else:
-            kind, data = "application/json", _to_json(body)[0].encode()
+            kind, data = "application/json", _result_json(body, log)[0].encode()
         if data and not _values(headers, "content-type"):
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
@@ -3287,7 +3290,7 @@ class _FoundResponses:
         return _only_mark(response) if self.omit else response
 
 
-def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]:
+def _encode_found_step(found: Any, log: logging.Logger, has_happened: bool = False) -> dict[str, Any]:
     """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body. Such a
     value could mean "nothing", so only a model proves that the step has happened."""
     def check(cause: Exception) -> None:
@@ -3302,7 +3305,7 @@ def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]
             raise TypeError(f"the lookup returned a {type(found).__name__} that may mean that it found nothing; return "
                             "plain data, or onced.NOT_FOUND") from cause
 
-    return _store_result(found, check)[0]
+    return _store_result(found, log, check)[0]
 
 
 def _is_empty(found: Any) -> bool:
@@ -3978,7 +3981,7 @@ def _check_function(what: str, function: Any) -> None:
 
 def _result_of(operation: Operation, returned: Any) -> tuple[dict[str, Any], Any]:
     """Is like _store_result. The function declined sees the result before it is converted, as with a lookup."""
-    response, result = _store_result(returned, operation.log_loss)
+    response, result = _store_result(returned, operation.client.log, operation.log_loss)
     return _mark_if_declined(response, returned, operation.declined, operation.client.log), result
 
 
@@ -4183,7 +4186,6 @@ class Step:
 
 
 def _step_key(seed: str, name: str) -> str:
-    name = _text_for("name of the step", name, format)
     return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
 
 
@@ -4287,6 +4289,7 @@ class _OperationWithSteps(_SettlingOperation):
                    declined: Callable[[Any], Any] | None, pays: bool) -> Operation | tuple[Any]:
         """Returns the step if it must run now, else a tuple with its result."""
         _check_name("the name of the step", name)
+        _text_for("name of the step", name, format, self.client.log)
         _check_function("a step", function)
         if not isinstance(pays, bool):
             raise ValueError(f"pays is {pays!r:.80}; a step expects True or False")
@@ -4446,7 +4449,7 @@ class _StepOperation(_SettlingOperation):
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
         limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
-        finder = _Finder(self.client, self.policy.lookup.function, lambda found: _encode_found_step(found, has_happened=True))
+        finder = _Finder(self.client, self.policy.lookup.function, functools.partial(_encode_found_step, has_happened=True))
         answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"
@@ -4605,7 +4608,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             self.value = OncedError("response_not_kept", f"the operation is done, but its result was not kept: {cause}; "
                                     "return plain data from its function")
 
-        response, value = _store_result(returned, not_kept)
+        response, value = _store_result(returned, self.client.log, not_kept)
         self.value = self.value or value
         return _mark_if_declined(response, returned, self.declined, self.client.log)
 
@@ -6510,6 +6513,7 @@ class Client:
             self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
 
     def _post(self, key, call, fields, member, *, scope="", _ahead=None, **options) -> dict:
+        _text_for("scope", scope, str, self.log)
         first = _ahead or _Member(self, key, call, fields, scope, **options)
         try:
             if not _ahead:
@@ -6544,7 +6548,7 @@ class Client:
         probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
-            headers["Onced-Tenant"] = tenant_of(_account_name(account))
+            headers["Onced-Tenant"] = tenant_of(_account_name(account, self.log))
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         wait_until = (began or time.monotonic()) + wait
         deadline = wait_until + timeout
@@ -7404,15 +7408,16 @@ class _Middleware:
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
-        if key:
-            scope = f"{_text_for('scope', scope, format, log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
-        self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
+        self.log = log or self.client.log
+        if key:
+            scope = f"{_text_for('scope', scope, format, self.log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+        self.account, self.scope, self.optional = account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
         if any(route.labeler and route.labeler.pays for route in self.routes):
@@ -8974,7 +8979,7 @@ class MemoryClient(Client):
     def _call(self, method: str, path: str, fields: Any, member: str, *, account: Any = None, **_: Any) -> dict[str, Any]:
         url = urlsplit(path)
         query, names = dict(parse_qsl(url.query)), [unquote(name) for name in url.path.split("/")[3:]]
-        tenant, scope, table = _memory_tenant(account), query.get("scope", ""), self._table
+        tenant, scope, table = _memory_tenant(account, self.log), query.get("scope", ""), self._table
         with table.lock:
             if not names:  # a report, or the list of stored redirects
                 return {"records": [{"key": key} for (*place, key), record in sorted(table.records.items())
@@ -9001,8 +9006,8 @@ class AsyncMemoryClient(AsyncClient):
             await context.run(asyncio.ensure_future, attempt.run_async())
 
 
-def _memory_tenant(account: Any) -> str:
-    return "default" if account is None else tenant_of(_account_name(account))
+def _memory_tenant(account: Any, log: Any = None) -> str:
+    return "default" if account is None else tenant_of(_account_name(account, log))
 
 
 def _step_seed(tenant: str, scope: str, key: str, fingerprint: str) -> str:

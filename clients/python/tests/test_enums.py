@@ -1,6 +1,7 @@
 """Enums as accounts, scopes, keys, labels, and names of steps. The text of some has changed with Python 3.11."""
 
 import enum
+import logging
 import unittest
 from unittest import mock
 
@@ -23,7 +24,7 @@ class OwnText(enum.IntEnum):
 
 class Enums(unittest.TestCase):
     def setUp(self):
-        self.client = onced.MemoryClient()
+        self.client = onced.MemoryClient(log=logging.getLogger("shop"))
         self.warned = self.enterContext(mock.patch.object(onced, "_warned", set()))
 
     def check_warning(self, what, call):

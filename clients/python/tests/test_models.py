@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import logging
 import sys
 import unittest
 from typing import Any
@@ -150,7 +151,7 @@ NESTINGS = [lambda row: row, lambda row: {"rows": [(row,)]}, Box, lambda row: En
 
 class Case(unittest.TestCase):
     def setUp(self):
-        self.client, self.keys = onced.MemoryClient(), map(str, itertools.count())
+        self.client, self.keys = onced.MemoryClient(log=logging.getLogger("shop")), map(str, itertools.count())
         self.warned = self.enterContext(mock.patch.object(onced, "_warned", set()))
         self.engine = sqlalchemy.create_engine("sqlite://")
         self.addCleanup(self.engine.dispose)
@@ -329,7 +330,7 @@ class Results(Case):
     def test_no_search_without_sqlalchemy(self):
         with mock.patch.dict(sys.modules), mock.patch.object(onced, "_dumped_parts") as search:
             del sys.modules["sqlalchemy"]
-            onced._encode_result(Envelope(content=1))
+            onced._encode_result(Envelope(content=1), self.client.log)
         search.assert_not_called()
 
     def test_search_skips_scalars(self):
@@ -367,4 +368,4 @@ class Results(Case):
     def test_lookup_of_a_middleware(self):
         responses = onced._FoundResponses(1000, frozenset(), False)
         with self.assertRaisesRegex(TypeError, "not loaded"):
-            responses({"status": 201, "body": self.expired()})
+            responses({"status": 201, "body": self.expired()}, self.client.log)

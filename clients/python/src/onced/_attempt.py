@@ -160,7 +160,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             self.value = OncedError("response_not_kept", f"the operation is done, but its result was not kept: {cause}; "
                                     "return plain data from its function")
 
-        response, value = _store_result(returned, not_kept)
+        response, value = _store_result(returned, self.client.log, not_kept)
         self.value = self.value or value
         return _mark_if_declined(response, returned, self.declined, self.client.log)
 

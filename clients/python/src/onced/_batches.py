@@ -82,7 +82,7 @@ class _Member:
         lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
         if not lane.enter(self) or self.held and not client._binding.hold(self.held):
             return None
-        tenant = None if self.account is None else tenant_of(_account_name(self.account))
+        tenant = None if self.account is None else tenant_of(_account_name(self.account, client.log))
         self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})
         return lane.add(self, node, cluster) if len(self.body) <= _MAX_MEMBER_BYTES[self.call] else None
 

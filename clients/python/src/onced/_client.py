@@ -22,6 +22,7 @@ from ._batches import _Lane, _Member
 from ._binding import _Binding, _OtherCluster
 from ._callbacks import _Callbacks, _loop
 from ._durations import _in_seconds, _seconds
+from ._enums import _text_for
 from ._errors import OncedError, _Asked, _is_guard_refusal
 from ._fingerprint import fingerprint
 from ._hooks import _current
@@ -236,6 +237,7 @@ class Client:
             self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
 
     def _post(self, key, call, fields, member, *, scope="", _ahead=None, **options) -> dict:
+        _text_for("scope", scope, str, self.log)
         first = _ahead or _Member(self, key, call, fields, scope, **options)
         try:
             if not _ahead:
@@ -270,7 +272,7 @@ class Client:
         probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
-            headers["Onced-Tenant"] = tenant_of(_account_name(account))
+            headers["Onced-Tenant"] = tenant_of(_account_name(account, self.log))
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         wait_until = (began or time.monotonic()) + wait
         deadline = wait_until + timeout

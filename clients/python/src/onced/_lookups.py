@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import enum
 import re
+import logging
 import time
 from collections.abc import Callable, Iterable, Mapping, Sized
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ from ._errors import NotExecuted, OncedError
 from ._limits import CALL_TIMEOUT
 from ._nesting import _Frame, _frame
 from ._responses import _encode_response, _end_to_end, _values
-from ._results import _encode_result, _store_result, _to_json
+from ._results import _encode_result, _result_json, _store_result
 from ._signal import Signal
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ class _Finder:
     callbacks: _Callbacks | None = None  # Without this, the function runs in the thread of its caller.
 
     def __init__(self, client: Client, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 encode: Callable[[Any, logging.Logger], dict[str, Any]] | None = None,
                  declined: Callable[[Any], Any] | None = None) -> None:
         _check_declined(declined)
         if not callable(function):
@@ -121,7 +122,7 @@ class _Finder:
             if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
-            response = _mark_if_declined(self.encode(found), found, self.declined, self.client.log)
+            response = _mark_if_declined(self.encode(found, self.client.log), found, self.declined, self.client.log)
             return {"outcome": "executed", "response": response}, found
         except (Exception, asyncio.CancelledError) as error:
             self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
@@ -136,7 +137,7 @@ class _FoundResponses:
     not_replayed: frozenset[str]
     omit: bool
 
-    def __call__(self, found: Any) -> dict[str, Any]:
+    def __call__(self, found: Any, log: logging.Logger) -> dict[str, Any]:
         if not isinstance(found, Mapping) or "status" not in found or set(found) - {"status", "headers", "body"}:
             raise TypeError('the lookup of a middleware must return a response, such as {"status": 201, "body": '
                             'charge} with optional "headers", or onced.NOT_FOUND')
@@ -154,7 +155,7 @@ class _FoundResponses:
         elif isinstance(body, str):
             kind, data = "text/plain; charset=utf-8", body.encode()
         else:
-            kind, data = "application/json", _to_json(body)[0].encode()
+            kind, data = "application/json", _result_json(body, log)[0].encode()
         if data and not _values(headers, "content-type"):
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
@@ -163,7 +164,7 @@ class _FoundResponses:
         return _only_mark(response) if self.omit else response
 
 
-def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]:
+def _encode_found_step(found: Any, log: logging.Logger, has_happened: bool = False) -> dict[str, Any]:
     """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body. Such a
     value could mean "nothing", so only a model proves that the step has happened."""
     def check(cause: Exception) -> None:
@@ -178,7 +179,7 @@ def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]
             raise TypeError(f"the lookup returned a {type(found).__name__} that may mean that it found nothing; return "
                             "plain data, or onced.NOT_FOUND") from cause
 
-    return _store_result(found, check)[0]
+    return _store_result(found, log, check)[0]
 
 
 def _is_empty(found: Any) -> bool:

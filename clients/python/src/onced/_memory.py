@@ -68,7 +68,7 @@ class MemoryClient(Client):
     def _call(self, method: str, path: str, fields: Any, member: str, *, account: Any = None, **_: Any) -> dict[str, Any]:
         url = urlsplit(path)
         query, names = dict(parse_qsl(url.query)), [unquote(name) for name in url.path.split("/")[3:]]
-        tenant, scope, table = _memory_tenant(account), query.get("scope", ""), self._table
+        tenant, scope, table = _memory_tenant(account, self.log), query.get("scope", ""), self._table
         with table.lock:
             if not names:  # a report, or the list of stored redirects
                 return {"records": [{"key": key} for (*place, key), record in sorted(table.records.items())
@@ -95,8 +95,8 @@ class AsyncMemoryClient(AsyncClient):
             await context.run(asyncio.ensure_future, attempt.run_async())
 
 
-def _memory_tenant(account: Any) -> str:
-    return "default" if account is None else tenant_of(_account_name(account))
+def _memory_tenant(account: Any, log: Any = None) -> str:
+    return "default" if account is None else tenant_of(_account_name(account, log))
 
 
 def _step_seed(tenant: str, scope: str, key: str, fingerprint: str) -> str:

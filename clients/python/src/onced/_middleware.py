@@ -154,15 +154,16 @@ class _Middleware:
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
-        if key:
-            scope = f"{_text_for('scope', scope, format, log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
-        self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
+        self.log = log or self.client.log
+        if key:
+            scope = f"{_text_for('scope', scope, format, self.log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+        self.account, self.scope, self.optional = account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
         if any(route.labeler and route.labeler.pays for route in self.routes):

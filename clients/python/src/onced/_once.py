@@ -22,7 +22,7 @@ def _check_function(what: str, function: Any) -> None:
 
 def _result_of(operation: Operation, returned: Any) -> tuple[dict[str, Any], Any]:
     """Is like _store_result. The function declined sees the result before it is converted, as with a lookup."""
-    response, result = _store_result(returned, operation.log_loss)
+    response, result = _store_result(returned, operation.client.log, operation.log_loss)
     return _mark_if_declined(response, returned, operation.declined, operation.client.log), result
 
 

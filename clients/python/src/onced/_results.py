@@ -48,12 +48,12 @@ class _NotRun(TypeError):
                 "work, and use AsyncClient if it is asynchronous")
 
 
-def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
+def _store_result(result: Any, log: logging.Logger, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
     try:
-        response = _encode_result(result)
+        response = _encode_result(result, log)
         return response, _stored_result({"response": response})
     except _NotRun:
         raise
@@ -62,9 +62,9 @@ def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[d
         return _encode_response(200, [], None), result
 
 
-def _encode_result(result: Any) -> dict[str, Any]:
+def _encode_result(result: Any, log: logging.Logger) -> dict[str, Any]:
     """Returns the response that stores a result, or raises an error if that is impossible."""
-    text, shape = _to_json(result)
+    text, shape = _result_json(result, log)
     headers = [("content-type", "application/json")]
     if shape:
         types = json.dumps(shape, separators=(",", ":"))
@@ -90,13 +90,17 @@ def _stored_result(stored: dict) -> Any:
     return _restore(json.loads(body.decode()), shape)
 
 
-def _refuse_emptied(lack: str, is_emptied: bool) -> None:
-    if is_emptied:
-        raise TypeError(f"{lack} cannot be stored; call session.refresh first")
-    _warn_once(logging.getLogger("onced"), lack, f"a result is stored with {lack}")
+def _result_json(result: Any, log: logging.Logger) -> tuple[str, Any]:
+    """Is like _to_json. It refuses an emptied row, and warns of one that lacks some fields."""
+    def on_lack(lack: str, is_emptied: bool) -> None:
+        if is_emptied:
+            raise TypeError(f"{lack} cannot be stored; call session.refresh first")
+        _warn_once(log, lack, f"a result is stored with {lack}")
+
+    return _to_json(result, on_lack)
 
 
-def _to_json(value: Any, on_lack: Callable = _refuse_emptied) -> tuple[str, Any]:
+def _to_json(value: Any, on_lack: Callable) -> tuple[str, Any]:
     """Returns a value as JSON, and its shape. It calls on_lack for each row in it whose dump lacks fields."""
     with contextlib.suppress(TypeError):
         return json.dumps(value), None

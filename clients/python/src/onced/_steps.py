@@ -8,6 +8,7 @@ handler returns is stored or sent.
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import inspect
 from collections.abc import Callable, Coroutine, Iterator
@@ -51,7 +52,6 @@ class Step:
 
 
 def _step_key(seed: str, name: str) -> str:
-    name = _text_for("name of the step", name, format)
     return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
 
 
@@ -155,6 +155,7 @@ class _OperationWithSteps(_SettlingOperation):
                    declined: Callable[[Any], Any] | None, pays: bool) -> Operation | tuple[Any]:
         """Returns the step if it must run now, else a tuple with its result."""
         _check_name("the name of the step", name)
+        _text_for("name of the step", name, format, self.client.log)
         _check_function("a step", function)
         if not isinstance(pays, bool):
             raise ValueError(f"pays is {pays!r:.80}; a step expects True or False")
@@ -314,7 +315,7 @@ class _StepOperation(_SettlingOperation):
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
         limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
-        finder = _Finder(self.client, self.policy.lookup.function, lambda found: _encode_found_step(found, has_happened=True))
+        finder = _Finder(self.client, self.policy.lookup.function, functools.partial(_encode_found_step, has_happened=True))
         answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"

@@ -14,7 +14,6 @@ from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
 from ._durations import _DURATIONS, _seconds
-from ._enums import _text_for
 from ._errors import CODES, OncedError
 from ._exchange import _Incoming, _request_bytes
 from ._greenlets import _green_library, _socket_owner
@@ -165,7 +164,6 @@ def _path(key, call, scope) -> str:
         raise TypeError(f"the key is {key!r}; expected a string")
     escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
     path = f"/v1/keys/{escaped}/{call}".rstrip("/")
-    _text_for("scope", scope)
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
 
 
