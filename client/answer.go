@@ -21,13 +21,12 @@ func (c *Client) Questions(ctx context.Context, r onced.QuestionsRequest) (onced
 		return onced.QuestionsResult{}, err
 	}
 	q := &request{method: http.MethodPost, path: "/v1/lookups", tenant: tenant, body: wire.EncodeQuestions(r)}
-	result, _, err := doAndDecode(ctx, c, q, wire.DecodeQuestionsResult)
-	return result, err
+	return doAndDecode(ctx, c, q, wire.DecodeQuestionsResult)
 }
 
 // Answer implements onced.Lookups.
 func (c *Client) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	id, err := c.prepare(&r.ID, &r)
 	if err != nil {
 		return onced.Record{}, err
 	}

@@ -22,13 +22,11 @@ func (c *Client) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRe
 		tenant = ""
 	}
 	q := &request{method: http.MethodPost, path: "/v1/erase", tenant: tenant, body: wire.EncodeErase(r)}
-	result, _, err := doAndDecode(ctx, c, q, wire.DecodeErased)
-	return result, err
+	return doAndDecode(ctx, c, q, wire.DecodeErased)
 }
 
 // AwaitPurge implements onced.Eraser, but returns after two seconds even if nodes are still working. It needs the role
 // operator.
 func (c *Client) AwaitPurge(ctx context.Context) (onced.PurgeStatus, error) {
-	status, _, err := doAndDecode(ctx, c, &request{method: http.MethodGet, path: "/v1/purge?wait=2s"}, wire.DecodePurge)
-	return status, err
+	return doAndDecode(ctx, c, &request{method: http.MethodGet, path: "/v1/purge?wait=2s"}, wire.DecodePurge)
 }

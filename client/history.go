@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"net/http"
-	"net/url"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/wire"
@@ -18,8 +17,7 @@ func (c *Client) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory,
 		return onced.KeyHistory{}, err
 	}
 	q := &request{method: http.MethodGet, path: keyPath(id, "history", nil), tenant: id.Tenant}
-	history, _, err := doAndDecode(ctx, c, q, wire.DecodeKeyHistory)
-	return history, err
+	return doAndDecode(ctx, c, q, wire.DecodeKeyHistory)
 }
 
 // ListDecisions implements onced.History.
@@ -28,12 +26,10 @@ func (c *Client) ListDecisions(ctx context.Context, r onced.ListDecisionsRequest
 	if err != nil {
 		return onced.ListDecisionsResult{}, err
 	}
-	query := url.Values{}
 	if r.AllTenants {
 		tenant = ""
 	}
-	addPage(query, r.AllTenants, r.Limit, r.Cursor)
+	query := pageQuery(r.AllTenants, r.Limit, r.Cursor)
 	q := &request{method: http.MethodGet, path: "/v1/decisions?" + query.Encode(), tenant: tenant}
-	page, _, err := doAndDecode(ctx, c, q, wire.DecodeDecisions)
-	return page, err
+	return doAndDecode(ctx, c, q, wire.DecodeDecisions)
 }

@@ -19,7 +19,10 @@ import (
 // expired before the Client received the reservation, because the operation must not start then (spec §3.3).
 func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	original := r
-	id, err := c.prepare(&r.ID, func() error { return r.WithDefaults().Validate() })
+	id, err := c.prepare(&r.ID, nil)
+	if err == nil {
+		err = r.WithDefaults().Validate()
+	}
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
@@ -43,9 +46,10 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 		}
 	}
 	sent := time.Now()
-	result, uncertain, err := doAndDecode(ctx, c, q, func(body []byte) (onced.ReserveResult, error) {
+	result, err := doAndDecode(ctx, c, q, func(body []byte) (onced.ReserveResult, error) {
 		return wire.DecodeReserveResult(body, id)
 	})
+	uncertain := q.uncertain
 	if result.Question != nil {
 		return result, nil
 	}
@@ -75,7 +79,7 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 
 // Complete implements onced.Keeper.
 func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	id, err := c.prepare(&r.ID, &r)
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -90,7 +94,7 @@ func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.R
 
 // Release implements onced.Keeper.
 func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
-	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	id, err := c.prepare(&r.ID, &r)
 	if err != nil {
 		return err
 	}
@@ -104,11 +108,11 @@ func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
 
 // Renew implements onced.Keeper.
 func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	id, err := c.prepare(&r.ID, &r)
 	if err != nil {
 		return onced.Record{}, err
 	}
-	until, _, err := doAndDecode(ctx, c, newHolderPost(id, r.Token, "renew", wire.EncodeRenew(r)), wire.DecodeRenewResult)
+	until, err := doAndDecode(ctx, c, newHolderPost(id, r.Token, "renew", wire.EncodeRenew(r)), wire.DecodeRenewResult)
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -117,7 +121,7 @@ func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record,
 
 // Resolve implements onced.Keeper.
 func (c *Client) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	id, err := c.prepare(&r.ID, &r)
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -176,24 +180,19 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	if err != nil {
 		return onced.ListResult{}, err
 	}
-	query := url.Values{}
 	if r.AllTenants {
 		tenant = ""
 	}
-	addPage(query, r.AllTenants, r.Limit, r.Cursor)
-	if r.Prefix != "" {
-		query.Set("prefix", r.Prefix)
-	}
+	query := pageQuery(r.AllTenants, r.Limit, r.Cursor)
 	if r.Exact {
 		query.Set("exact", "true")
 	}
 	if r.Unfinished {
 		query.Set("unfinished", "true")
 	}
-	if r.Digest != "" {
-		query.Set("digest", r.Digest)
-	}
-	for name, value := range map[string]string{"label": r.Label, "label_value": r.LabelValue, "account": r.Account} {
+	for name, value := range map[string]string{
+		"prefix": r.Prefix, "digest": r.Digest, "label": r.Label, "label_value": r.LabelValue, "account": r.Account,
+	} {
 		if value != "" {
 			query.Set(name, value)
 		}
@@ -204,12 +203,12 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	if r.State != onced.StateAbsent {
 		query.Set("state", r.State.String())
 	}
-	page, _, err := doAndDecode(ctx, c, &request{method: http.MethodGet, path: path + "?" + query.Encode(), tenant: tenant}, wire.DecodeList)
-	return page, err
+	return doAndDecode(ctx, c, &request{method: http.MethodGet, path: path + "?" + query.Encode(), tenant: tenant}, wire.DecodeList)
 }
 
-// addPage adds the parameters that all lists have.
-func addPage(query url.Values, allTenants bool, limit int, cursor string) {
+// pageQuery returns the parameters that all lists have.
+func pageQuery(allTenants bool, limit int, cursor string) url.Values {
+	query := url.Values{}
 	if allTenants {
 		query.Set("all_tenants", "true")
 	}
@@ -219,6 +218,7 @@ func addPage(query url.Values, allTenants bool, limit int, cursor string) {
 	if cursor != "" {
 		query.Set("cursor", cursor)
 	}
+	return query
 }
 
 func newPost(id onced.ID, call string, body []byte) *request {
@@ -232,28 +232,27 @@ func newHolderPost(id onced.ID, token onced.Token, call string, body []byte) *re
 	return q
 }
 
-// doAndDecode is like Client.do, but also returns the decoded response.
-func doAndDecode[T any](ctx context.Context, c *Client, q *request, decode func(body []byte) (T, error)) (result T, uncertain bool, err error) {
+// doAndDecode is like Client.do, but returns the decoded response, and sets q.uncertain.
+func doAndDecode[T any](ctx context.Context, c *Client, q *request, decode func(body []byte) (T, error)) (result T, err error) {
 	q.decode = func(body []byte) (err error) {
 		result, err = decode(body)
 		return err
 	}
-	if uncertain, err = c.do(ctx, q); err != nil {
+	if q.uncertain, err = c.do(ctx, q); err != nil {
 		var zero T
-		return zero, uncertain, err
+		return zero, err
 	}
-	return result, false, nil
+	return result, nil
 }
 
 func (c *Client) doRecord(ctx context.Context, q *request) (onced.Record, error) {
-	record, _, err := doAndDecode(ctx, c, q, wire.DecodeRecord)
-	return record, err
+	return doAndDecode(ctx, c, q, wire.DecodeRecord)
 }
 
 // prepare validates a request before it is sent. It returns the ID with the Client's default tenant. The
 // tenant can remain empty, because the token determines it. In this case, prepare gives the request a
-// placeholder tenant that passes validate.
-func (c *Client) prepare(id *onced.ID, validate func() error) (onced.ID, error) {
+// placeholder tenant that passes Validate. So r must point to the request that contains id, or be nil.
+func (c *Client) prepare(id *onced.ID, r interface{ Validate() error }) (onced.ID, error) {
 	tenant, err := c.tenantOf(id.Tenant)
 	if err != nil {
 		return *id, err
@@ -269,10 +268,10 @@ func (c *Client) prepare(id *onced.ID, validate func() error) (onced.ID, error) 
 	if id.Tenant == "" {
 		id.Tenant = "-"
 	}
-	if validate == nil {
+	if r == nil {
 		return result, nil
 	}
-	return result, validate()
+	return result, r.Validate()
 }
 
 func (c *Client) tenantOf(name string) (string, error) {

@@ -31,30 +31,17 @@ type nodeWatch struct {
 	silent atomic.Bool // the last probe has timed out
 }
 
-// outage returns how long all nodes have been down, or 0.
-func (c *Client) outage() time.Duration {
-	var since time.Time
-	for i := range c.nodes {
-		w := c.downWatch(i)
-		if w == nil {
-			return 0
-		}
-		if w.began.After(since) {
-			since = w.began
-		}
-	}
-	return time.Since(since)
-}
-
 // hurries reports whether an outage leaves the call only one round of tries.
 func (k *call) hurries(ctx context.Context) bool {
-	if !k.r.begins {
-		return false
-	}
 	deadline, _ := ctx.Deadline()
 	wait := k.remainingWait()
-	timeout := time.Until(deadline) - wait
-	return k.client.outage() > max(wait, timeout, minOutage) && !isNested(ctx)
+	least := max(wait, time.Until(deadline)-wait, minOutage)
+	for i := range k.nodes {
+		if w := k.client.downWatch(i); w == nil || time.Since(w.began) <= least {
+			return false
+		}
+	}
+	return k.r.begins && !isNested(ctx)
 }
 
 // outlasts reports whether the call goes on although node i has turned its key away.
@@ -119,11 +106,6 @@ func (c *Client) downWatch(i int) *nodeWatch {
 		return w.(*nodeWatch)
 	}
 	return nil
-}
-
-func (c *Client) isSilent(i int) bool {
-	w := c.downWatch(i)
-	return w != nil && w.silent.Load()
 }
 
 // responded records that node i has decided a call.

@@ -34,6 +34,7 @@ type request struct {
 	begins    bool // it is the reserve of an operation, which a long outage refuses at once
 
 	mayWithholdWait bool // see call.withholdsWait
+	uncertain       bool // set by doAndDecode if the request may have taken effect in spite of an error
 
 	byLookup bool // send wire.LookupHeader
 

@@ -33,6 +33,11 @@ func responseOf[T any](result T) (*onced.Response, error) {
 	return &onced.Response{Status: http.StatusOK, Headers: []onced.Header{jsonType}, Body: body}, nil
 }
 
+// notKept returns the problem for a result that cannot be replayed. The format continues a sentence about the result.
+func notKept(format string, args ...any) error {
+	return onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result "+format, args...)
+}
+
 // resultOf returns the result that a response stores.
 func resultOf[T any](r *onced.Response) (T, error) {
 	var result, none T
@@ -40,16 +45,16 @@ func resultOf[T any](r *onced.Response) (T, error) {
 	case r == nil:
 		return none, unavailable("the operation is completed, but its result could not be read")
 	case r.IsErased():
-		return none, onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result was erased")
+		return none, notKept("was erased")
 	case r.BodyOmitted && slices.Contains(r.Headers, unencodable):
-		return none, onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result could not be encoded as JSON")
+		return none, notKept("could not be encoded as JSON")
 	case r.BodyOmitted:
-		return none, onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result was too large to keep")
+		return none, notKept("was too large to keep")
 	case len(r.Body) == 0: // undefined in Node.js
 		return none, nil
 	}
 	if err := json.Unmarshal(r.Body, &result); err != nil {
-		return none, onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result is not a %v: %v", reflect.TypeFor[T](), err)
+		return none, notKept("is not a %v: %v", reflect.TypeFor[T](), err)
 	}
 	return result, nil
 }

@@ -24,14 +24,10 @@ func (c *Client) Import(ctx context.Context, r onced.ImportRequest) (outcomes []
 }
 
 // Export implements onced.Transfer.
-func (c *Client) Export(ctx context.Context, cursor string) (page onced.ExportResult, err error) {
+func (c *Client) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
 	path := "/v1/export"
 	if cursor != "" {
 		path += "?cursor=" + url.QueryEscape(cursor)
 	}
-	_, err = c.do(ctx, &request{method: http.MethodGet, path: path, decode: func(body []byte) (err error) {
-		page, err = wire.DecodeExport(body)
-		return err
-	}})
-	return page, err
+	return doAndDecode(ctx, c, &request{method: http.MethodGet, path: path}, wire.DecodeExport)
 }
