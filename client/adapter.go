@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"reflect"
+	"runtime"
 	"strings"
 
 	"github.com/onced/onced"
@@ -62,14 +63,54 @@ func findAdapter(next http.Handler) adapter {
 // isGin reports whether a status is only noted until the body begins, as it is in Gin.
 func (a adapter) isGin() bool { return a >= ginAdapter }
 
-// stopGin keeps Gin from running the handler after the middleware has responded in its place. Without Gin's context, only a
-// panic can do that. Like httputil.ReverseProxy, it spares tests that have no server.
+// stopGin keeps Gin from running the handler after the middleware has responded in its place. If it does not find Gin's
+// context, only a panic can do that. Like httputil.ReverseProxy, it spares tests that have no server.
 func (o *operation) stopGin() {
-	if o.adapter == ownGinAdapter && isServed(o.r) {
+	if o.adapter == ownGinAdapter && !skipGinHandlers(reflect.ValueOf(o.w)) && isServed(o.r) {
 		o.warnOfAdapter()
 		_ = http.NewResponseController(o.w).Flush() // an error means that the client is gone
 		panic(http.ErrAbortHandler)
 	}
+}
+
+// ginContext has the layout of the first fields of gin.Context. An adapter passes on only Gin's ResponseWriter, but that is
+// the first field, so it has the address of the context. This package does not import Gin, which all services would then need.
+type ginContext struct {
+	_        [10]uintptr // writermem, Request, Writer, and Params
+	handlers []func()
+	index    int8 // of the running handler
+}
+
+// skipGinHandlers leaves the context of w as its method Next would, without running a handler. It reports whether it has
+// done so. It changes nothing unless the context's running handler is the adapter, so another layout or context is safe.
+func skipGinHandlers(w reflect.Value) bool {
+	switch w.Kind() {
+	case reflect.Struct: // Other middleware has wrapped the writer.
+		return skipGinHandlers(w.FieldByName("ResponseWriter"))
+	case reflect.Interface, reflect.Pointer:
+		if w.Type().String() != "*gin.responseWriter" {
+			return skipGinHandlers(w.Elem())
+		}
+	default:
+		return false
+	}
+	c := (*ginContext)(w.UnsafePointer())
+	if uint(c.index) >= uint(len(c.handlers)) || len(c.handlers) > 63 { // Gin's limit
+		return false
+	}
+	var nearest string // the innermost function on the stack that Gin has called
+	for frame := range callers(0) {
+		if strings.HasSuffix(frame.Function, "gin.(*Context).Next") {
+			break
+		}
+		nearest = frame.Function
+	}
+	running := runtime.FuncForPC(reflect.ValueOf(c.handlers[c.index]).Pointer()).Name()
+	if strings.TrimSuffix(running, "-fm") != nearest { // A method value has this suffix.
+		return false
+	}
+	c.index = int8(len(c.handlers))
+	return true
 }
 
 // isServed reports whether a request comes from a server of net/http.

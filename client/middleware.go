@@ -34,7 +34,8 @@ import (
 // In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted in it. Their adapters for middleware can hide
 // the response. Behind one, the outcome is unknown if the handler writes nothing, for example because it returns an error.
 // Fiber's adaptor.HTTPMiddleware is refused with a 503. A handwritten adapter for Gin may lack its call of Abort, so the
-// middleware panics with http.ErrAbortHandler after it has sent a replay or a refusal.
+// middleware skips Gin's remaining handlers after a replay or a refusal. If other middleware hides Gin's ResponseWriter, it
+// panics with http.ErrAbortHandler instead.
 //
 // The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route. Unless
 // options.Methods is set, they also show requests such as a PUT that have a key, but pass without protection.

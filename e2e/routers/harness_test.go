@@ -41,6 +41,8 @@ type shop struct {
 	url     string
 	client  *http.Client
 
+	usesHTTP2 bool
+
 	then    string // how the handler ends
 	charges atomic.Int64
 
@@ -86,7 +88,13 @@ func (s *shop) charge() string {
 func (s *shop) serve(h http.Handler) {
 	server := httptest.NewUnstartedServer(h)
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
-	server.Start()
+	if s.usesHTTP2 {
+		server.EnableHTTP2 = true
+		server.StartTLS()
+		s.client = server.Client()
+	} else {
+		server.Start()
+	}
 	s.Cleanup(server.Close)
 	s.url = server.URL
 }
