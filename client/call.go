@@ -17,9 +17,6 @@ const (
 	maxRetryDelay = time.Second
 	minTryTimeout = 50 * time.Millisecond
 	logInterval   = time.Second // between two log lines about failovers
-
-	// firstWait is enough for most duplicates, so that a node counts only one reserve for them. See call.withholdsWait.
-	firstWait = 2 * time.Second
 )
 
 // call sends a request to one node after the other until its outcome is known.
@@ -33,8 +30,8 @@ type call struct {
 	uncertain bool
 	failures  int  // of all tries
 	hurried   bool // see hurries
-	// withholdsWait means that the tries carry only firstWait until a node says that the key is busy. Without a check that
-	// reaches the same node, a frozen one would hold up a new key for its whole wait.
+	// withholdsWait means that the tries carry no wait until a node says that the key is busy. Without a check that reaches
+	// the same node, a frozen one would hold up a new key for its whole wait.
 	withholdsWait bool
 }
 
@@ -60,8 +57,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 	}
 	k := &call{client: c, r: r, first: int(c.current.Load()), nodes: make([]nodeState, len(c.nodes))}
 	k.hurried = k.hurries(ctx)
-	isBalanced := c.checks == nil && c.binding.hasSeveralMembers()
-	k.withholdsWait = r.mayWithholdWait && isBalanced && k.remainingWait() > firstWait
+	k.withholdsWait = r.mayWithholdWait && c.checks == nil && c.binding.hasSeveralMembers()
 	for ctx.Err() == nil {
 		i, delay := k.next()
 		if i < 0 || !sleep(ctx, delay) {
@@ -70,7 +66,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		began := time.Now()
 		wait := k.remainingWait()
 		if k.withholdsWait {
-			wait = min(wait, firstWait)
+			wait = 0
 		}
 		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), wait, k.check(i))
 		if k.withholdsWait && f.isBusy() {

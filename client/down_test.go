@@ -82,7 +82,7 @@ func TestLongOutageRefusesAtOnce(t *testing.T) {
 					n.set(always(fault))
 					wantReserve(t, c, "first", wait, onced.CodeUnavailable, 38*time.Second, 40*time.Second)
 					for range 3 {
-						time.Sleep(5 * time.Second) // The probes begin after the second failed try.
+						time.Sleep(time.Second)
 						wantReserve(t, c, "new", wait, onced.CodeUnavailable, 0, 0)
 						time.Sleep(5 * time.Minute)
 					}
@@ -239,31 +239,7 @@ func TestFrozenNodeBehindLoadBalancer(t *testing.T) {
 			}
 			return deliver
 		})
-		wantReserve(t, c, "new", 30*time.Second, "", 7*time.Second, 8*time.Second)
+		wantReserve(t, c, "new", 30*time.Second, "", 5*time.Second, 6*time.Second)
 		wantReserve(t, c, "new", 30*time.Second, onced.CodeRequestInProgress, 29*time.Second, 30*time.Second)
-	})
-}
-
-func TestDuplicateBehindLoadBalancerCountsOnce(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T) {
-		n, c := newOutage(t, threeNodes[:1])
-		defer finish(t, c, n.network)
-		first := reserveOf("k")
-		first.Owner = "first"
-		_, err := c.Reserve(t.Context(), first)
-		wantCode(t, err, "")
-		var reserves atomic.Int64
-		n.set(func(r *http.Request) act {
-			if strings.HasSuffix(r.URL.Path, "/reserve") {
-				reserves.Add(1)
-			}
-			return deliver
-		})
-		wantReserve(t, c, "k", time.Second, onced.CodeRequestInProgress, time.Second, time.Second)
-		time.AfterFunc(time.Second, func() { _ = c.Release(t.Context(), onced.ReleaseRequest{ID: first.ID, Owner: first.Owner}) })
-		wantReserve(t, c, "k", 30*time.Second, "", time.Second, 2*time.Second)
-		if got := reserves.Load(); got != 2 {
-			t.Errorf("two duplicates sent %d reserves", got)
-		}
 	})
 }

@@ -512,8 +512,6 @@ const navigationWait = 10_000 // the default of wait for a browser, which shows 
 const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
 
 const tryTimeout = 5000
-// This wait behind a load balancer is enough for most duplicates, so that a node counts only one reserve for them.
-const firstWait = 2000
 
 /** Waits for ms. A timer in the background does not keep the process alive. */
 const sleep = (ms, isBackground = false) => new Promise(resolve => {
@@ -4701,11 +4699,11 @@ class Client {
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
    * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
    * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
-   * operation at once. With mayWithholdWait, a load balancer gets only firstWait until a node has said that the key is busy.
+   * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
     const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
-    let mayWithholdWait = more.mayWithholdWait
+    let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
@@ -4745,8 +4743,8 @@ class Client {
       const left = deadline - waitLeft - performance.now()
       // Leave time for the nodes that have not been tried.
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const withholdsWait = mayWithholdWait && waitLeft > firstWait && this.#binding.isBalanced
-      const nodeWait = withholdsWait ? firstWait : waitLeft
+      const withholdsWait = mayWithholdWait && this.#binding.isBalanced
+      const nodeWait = withholdsWait ? 0 : waitLeft
       const request = requests(nodeWait)[node.index]
       if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background
@@ -8066,4 +8064,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.5b96bb6263e52acd')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.c099f6ac4053fc76')] ??= module.exports

@@ -566,8 +566,6 @@ def _dumped_parts(root: Any) -> Any:
 
 CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response before the client gets an error
 _TRY_TIMEOUT = 5  # seconds for one try of a call, in addition to its wait
-# This wait behind a load balancer is enough for most duplicates, so that a node counts only one reserve for them.
-_FIRST_WAIT = 2
 RECORD_TIMEOUT = 300  # seconds for which the middleware keeps trying to store the response after that
 MAX_IDLE = 60  # seconds after which an idle connection to a node is closed
 CANCEL_TIMEOUT = 60  # seconds for which a client keeps trying to cancel a reserve whose result is not known
@@ -6544,7 +6542,7 @@ class Client:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
         held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
         says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
-        With may_withhold_wait, a load balancer gets only _FIRST_WAIT until a node has said that the key is busy, because a
+        With may_withhold_wait, a load balancer gets the wait only after a node has said that the key is busy, because a
         probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
@@ -6580,9 +6578,9 @@ class Client:
             left = deadline - time.monotonic() - waiting
             if len(problems) < count - 1:
                 left /= 2  # for the nodes that have not been tried
-            withholds_wait = may_withhold_wait and waiting > _FIRST_WAIT and count == 1 and binding.members > 1
+            withholds_wait = may_withhold_wait and waiting and count == 1 and binding.members > 1
             if withholds_wait:
-                waiting = _FIRST_WAIT
+                waiting = 0
             sent = False
             named = headers["Onced-Cluster"] = binding.name()
             if held and not binding.hold(held):

@@ -13,7 +13,7 @@ const { Binding, identityOf, probeTimeout, reservationOf, unknownCluster } = req
 const { detached } = require('./detached.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
-const { callTimeout, cancelTimeout, firstWait, sleep, tryTimeout, within } = require('./limits.cjs')
+const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./limits.cjs')
 const { registerOperation } = require('./named.cjs')
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
@@ -235,11 +235,11 @@ class Client {
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
    * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
    * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
-   * operation at once. With mayWithholdWait, a load balancer gets only firstWait until a node has said that the key is busy.
+   * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
     const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
-    let mayWithholdWait = more.mayWithholdWait
+    let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
@@ -279,8 +279,8 @@ class Client {
       const left = deadline - waitLeft - performance.now()
       // Leave time for the nodes that have not been tried.
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const withholdsWait = mayWithholdWait && waitLeft > firstWait && this.#binding.isBalanced
-      const nodeWait = withholdsWait ? firstWait : waitLeft
+      const withholdsWait = mayWithholdWait && this.#binding.isBalanced
+      const nodeWait = withholdsWait ? 0 : waitLeft
       const request = requests(nodeWait)[node.index]
       if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background

@@ -9,8 +9,6 @@ const navigationWait = 10_000 // the default of wait for a browser, which shows 
 const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
 
 const tryTimeout = 5000
-// This wait behind a load balancer is enough for most duplicates, so that a node counts only one reserve for them.
-const firstWait = 2000
 
 /** Waits for ms. A timer in the background does not keep the process alive. */
 const sleep = (ms, isBackground = false) => new Promise(resolve => {
@@ -32,5 +30,5 @@ function within(ms, promise, isBackground = false) {
 }
 
 module.exports = {
-  callTimeout, cancelTimeout, firstWait, maxDecoded, maxGrantAge, navigationWait, recordTimeout, sleep, tryTimeout, within,
+  callTimeout, cancelTimeout, maxDecoded, maxGrantAge, navigationWait, recordTimeout, sleep, tryTimeout, within,
 }

@@ -27,7 +27,7 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
     const proxies = await Promise.all(Array.from({ length: count }, (_, index) => listen(async (req, res) => {
       const body = await text(req)
       const isTry = req.url.endsWith('/reserve')
-      if (isTry) state.tries.push({ index, wait: parseInt(JSON.parse(body).wait) })
+      if (isTry) state.tries.push({ index, waits: JSON.parse(body).wait !== '0ms' })
       await state.delay?.(isTry)
       const fault = state.fault(index, isTry)
       if (fault === 'break') res.destroy()
@@ -104,14 +104,12 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
     await Promise.all([close(), direct.close()])
   })
 
-  it('get a short wait behind a load balancer until the key is busy', async t => {
+  it('get no wait behind a load balancer until the key is busy', async t => {
     const { client, state, close, key } = await setUp(t, 1, 3)
     state.fault = (_, isTry) => isTry && state.tries.length === 1 && 'freeze'
     await client.reserve(key, { wait: '60s' })
-    state.fault = () => {}
-    assert.deepEqual(state.tries.splice(0).map(({ wait }) => wait), [2000, 2000])
-    for (const wait of ['1s', '4s']) await assert.rejects(client.reserve(key, { wait }), { code: 'request_in_progress' })
-    assert.deepEqual(state.tries.map(({ wait }) => wait === 2000), [false, true, false])
+    await assert.rejects(client.reserve(key, { wait: '2s' }), { code: 'request_in_progress' })
+    assert.deepEqual(state.tries.map(({ waits }) => waits), [false, false, false, true])
     await close()
   })
 

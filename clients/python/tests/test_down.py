@@ -112,13 +112,11 @@ class Down(unittest.TestCase):
         eventually(lambda: not self.client.nodes[0].watch.is_alive())
         self.assertFalse(self.client.reserve(uuid.uuid4().hex, timeout=2)["replayed"])
 
-    def test_a_load_balancer_gets_a_short_wait_until_the_key_is_busy(self):
+    def test_a_load_balancer_gets_no_wait_until_the_key_is_busy(self):
         self.connect(1, members=3)
-        with mock.patch.object(onced, "_encode_fields", wraps=onced._encode_fields) as encode:
-            self.client.reserve(self.key, wait=60)
-            for wait in 1, 4:
-                self.assertEqual(self.error_of(wait=wait).code, "request_in_progress")
-        self.assertEqual([call.args[0]["wait"] == 2 for call in encode.call_args_list], [True, False, True, False])
+        self.client.reserve(self.key, wait=60)
+        self.assertEqual(self.error_of(wait=0.5).code, "request_in_progress")
+        self.assertEqual(self.tries, [(0, False), (0, False), (0, True)])
 
     @mock.patch.object(onced, "_MIN_OUTAGE", 0)
     def test_new_keys_are_refused_at_once_after_a_whole_wait(self):

@@ -28,7 +28,7 @@ from ._fingerprint import fingerprint
 from ._hooks import _current
 from ._keys import _account_name, tenant_of
 from ._labels import _explain_old_node, _with_label_fields
-from ._limits import _FIRST_WAIT, _TRY_TIMEOUT, CALL_TIMEOUT, CANCEL_TIMEOUT
+from ._limits import _TRY_TIMEOUT, CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
 from ._named import NamedOperation, _Registration
 from ._nesting import _is_nested, _NotingError
@@ -268,7 +268,7 @@ class Client:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
         held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
         says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
-        With may_withhold_wait, a load balancer gets only _FIRST_WAIT until a node has said that the key is busy, because a
+        With may_withhold_wait, a load balancer gets the wait only after a node has said that the key is busy, because a
         probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
@@ -304,9 +304,9 @@ class Client:
             left = deadline - time.monotonic() - waiting
             if len(problems) < count - 1:
                 left /= 2  # for the nodes that have not been tried
-            withholds_wait = may_withhold_wait and waiting > _FIRST_WAIT and count == 1 and binding.members > 1
+            withholds_wait = may_withhold_wait and waiting and count == 1 and binding.members > 1
             if withholds_wait:
-                waiting = _FIRST_WAIT
+                waiting = 0
             sent = False
             named = headers["Onced-Cluster"] = binding.name()
             if held and not binding.hold(held):

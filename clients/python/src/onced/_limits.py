@@ -2,8 +2,6 @@
 
 CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response before the client gets an error
 _TRY_TIMEOUT = 5  # seconds for one try of a call, in addition to its wait
-# This wait behind a load balancer is enough for most duplicates, so that a node counts only one reserve for them.
-_FIRST_WAIT = 2
 RECORD_TIMEOUT = 300  # seconds for which the middleware keeps trying to store the response after that
 MAX_IDLE = 60  # seconds after which an idle connection to a node is closed
 CANCEL_TIMEOUT = 60  # seconds for which a client keeps trying to cancel a reserve whose result is not known
