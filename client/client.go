@@ -155,7 +155,7 @@ func checkToken(token string) error {
 //
 // A Client repeats a call until its outcome is known, which is safe because a repeated call has the same owner
 // or token. Resolve and Forget are only repeated if nothing was sent. A reserve fails at once if the cluster turns its key
-// away (onced.Problem.Refused), or if all nodes have been down for ten seconds, and for longer than it would wait. A reserve
+// away (onced.Problem.Refused), or if all nodes have been down for eight seconds, and for as long as it would wait. A reserve
 // that is nested in a protected operation keeps trying.
 //
 // A Client combines concurrent reserves, completes, releases, and renews into batches. A lone call is sent immediately.

@@ -118,7 +118,6 @@ func TestLongOutageSparesPatientCalls(t *testing.T) {
 
 		n.set(always(refuse))
 		wantReserve(t, c, "first", 0, onced.CodeUnavailable, 9*time.Second, 10*time.Second)
-		time.Sleep(2 * time.Second) // A call can give up one pause before its deadline.
 		err = wantReserve(t, c, "second", 0, onced.CodeUnavailable, 0, 0)
 		if refused := onced.AsProblem(err).Refused; refused != intake.NoLeader {
 			t.Errorf("got the reason %q", refused)
@@ -137,7 +136,7 @@ func TestShortTimeoutWaitsDuringRestart(t *testing.T) {
 		defer finish(t, c, n.network)
 		wantReserve(t, c, "before", 0, "", 0, 0)
 		n.set(always(refuse))
-		for began := time.Now(); time.Since(began) < 9*time.Second; {
+		for began := time.Now(); time.Since(began) < 7*time.Second; {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := c.Reserve(ctx, reserveOf("new"))
 			cancel()

@@ -20,8 +20,12 @@ import (
 // ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
 // short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 
-// minOutage is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
-const minOutage = 10 * time.Second
+const (
+	// outageSlack makes sure that the next call is refused at once, although a call can give up one pause before its deadline.
+	outageSlack = 1500 * time.Millisecond
+	// minOutage is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
+	minOutage = 8 * time.Second
+)
 
 // nodeWatch probes a node until it responds.
 type nodeWatch struct {
@@ -33,15 +37,19 @@ type nodeWatch struct {
 
 // hurries reports whether an outage leaves the call only one round of tries.
 func (k *call) hurries(ctx context.Context) bool {
+	if !k.r.begins {
+		return false
+	}
 	deadline, _ := ctx.Deadline()
 	wait := k.remainingWait()
-	least := max(wait, time.Until(deadline)-wait, minOutage)
+	timeout := time.Until(deadline) - wait
+	least := max(wait, timeout-outageSlack, minOutage)
 	for i := range k.nodes {
 		if w := k.client.downWatch(i); w == nil || time.Since(w.began) <= least {
 			return false
 		}
 	}
-	return k.r.begins && !isNested(ctx)
+	return !isNested(ctx)
 }
 
 // outlasts reports whether the call goes on although node i has turned its key away.

@@ -5713,7 +5713,9 @@ _WATCH_PAUSE = 0.3
 _WATCH_TIME = 600  # after which a watch ends if nobody has needed it
 _CHECK_PAUSE = 1  # between the probes for a try that waits
 # This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
-_MIN_OUTAGE = 10
+_MIN_OUTAGE = 8
+# A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
+_OUTAGE_SLACK = 1.5
 
 
 class _NodeWatch(threading.Thread):
@@ -5813,7 +5815,7 @@ def _hurries(binding: _Binding, wait: float, timeout: float) -> bool:
         return False
     _watch_nodes(binding, binding.nodes)
     since: float = max(node.watch.began for node in binding.nodes)
-    return time.monotonic() - since > max(wait, timeout, _MIN_OUTAGE)
+    return time.monotonic() - since > max(wait, timeout - _OUTAGE_SLACK, _MIN_OUTAGE)
 
 
 def _is_total_outage(binding: _Binding, nodes: list[_Node], refusals: list[int], deadline: float) -> bool:

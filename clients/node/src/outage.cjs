@@ -33,7 +33,9 @@ const roundTime = probeTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
-const minOutage = 10_000
+const minOutage = 8000
+// A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
+const outageSlack = 1500
 
 /** @type {() => boolean} A nested call keeps trying, because its failure would leave the outer outcome unknown. */
 const isNested = () => Boolean(frames.getStore()) || enclosingCalls().length > 0
@@ -90,7 +92,7 @@ class Outage {
   hurries(wait, timeout) {
     if (!this.indexes.every(index => this.isDown(index)) || isNested()) return false
     const since = Math.max(...this.watchAll().map(watch => watch.began))
-    return performance.now() - since > Math.max(wait, timeout, minOutage)
+    return performance.now() - since > Math.max(wait, timeout - outageSlack, minOutage)
   }
 
   /** @returns {Watch[]} */

@@ -122,7 +122,7 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
       while (!errors.at(-1)?.refused && !t.signal.aborted) {
         errors.push(await client.reserve(key, { wait: '1s' }).catch(error => error))
       }
-      assert.ok(performance.now() - began > 10_000, 'a restart would not be bridged')
+      assert.ok(performance.now() - began > 8000, 'a restart would not be bridged')
       assert.match(errors.at(-1).message, /all nodes are down/)
       state.tries = []
       await assert.rejects(client.reserve(key, { wait: '1s' }), { code: 'unavailable' })

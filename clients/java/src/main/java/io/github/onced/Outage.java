@@ -19,7 +19,7 @@ import java.util.concurrent.*;
 final class Outage {
     private static final Duration WATCH_TIME = Duration.ofMinutes(10); // after which an unneeded watch ends
     // This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
-    private static final Duration MIN_OUTAGE = Duration.ofSeconds(10);
+    private static final Duration MIN_OUTAGE = Duration.ofSeconds(8);
     private static final Duration SILENCE = Duration.ofSeconds(1); // of a probe that has timed out
 
     /** The time at which the first failed probe of each node that is down was sent, in nanoseconds. */
@@ -50,10 +50,10 @@ final class Outage {
         return down.keySet().containsAll(others);
     }
 
-    /** Reports whether all nodes have been down for longer than a call's limit, and than a restart. */
+    /** Reports whether all nodes have been down for nearly this long. The probes begin a moment after an outage. */
     boolean hasLasted(Duration limit) {
         long now = System.nanoTime();
-        long least = Math.max(limit.toNanos(), MIN_OUTAGE.toNanos());
+        double least = Math.max(limit.toNanos() * 0.85, MIN_OUTAGE.toNanos());
         return nodes.stream().allMatch(node -> now - down.getOrDefault(node, now) > least);
     }
 

@@ -65,7 +65,7 @@ class OutageTest {
                 began = System.nanoTime();
                 assertRefused(onced);
             } while (System.nanoTime() - began > 1_900_000_000);
-            assertTrue(began - first > 9_900_000_000L, "a restart would not be bridged");
+            assertTrue(began - first > 7_900_000_000L, "a restart would not be bridged");
             down = List.of();
             if (!pin.isEmpty()) {
                 assertEquals(7, run(onced));
