@@ -130,6 +130,23 @@ func TestLongOutageSparesPatientCalls(t *testing.T) {
 	})
 }
 
+func TestShortTimeoutWaitsDuringRestart(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		n, c := newOutage(t, threeNodes[:1])
+		defer finish(t, c, n.network)
+		wantReserve(t, c, "before", 0, "", 0, 0)
+		n.set(always(refuse))
+		for began := time.Now(); time.Since(began) < 7*time.Second; {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := c.Reserve(ctx, reserveOf("new"))
+			cancel()
+			if onced.AsProblem(err).Refused != "" {
+				t.Fatalf("a call was refused at once after %s", time.Since(began))
+			}
+		}
+	})
+}
+
 func TestLongOutageEndsWithoutProbes(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		n, c := newOutage(t, threeNodes)

@@ -20,8 +20,12 @@ import (
 // ones. These tries find a node that is back, even if a proxy does not pass the probes. Only the first probe of a node is
 // short. The later ones have as much time as a try, so that slow connections cannot keep a working node down.
 
-// outageSlack makes sure that the next call is refused at once, although a call can give up one pause before its deadline.
-const outageSlack = 1500 * time.Millisecond
+const (
+	// outageSlack makes sure that the next call is refused at once, although a call can give up one pause before its deadline.
+	outageSlack = 1500 * time.Millisecond
+	// minOutage is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
+	minOutage = 8 * time.Second
+)
 
 // nodeWatch probes a node until it responds.
 type nodeWatch struct {
@@ -29,21 +33,6 @@ type nodeWatch struct {
 	known  chan struct{} // closed after the first probe
 	down   atomic.Bool
 	silent atomic.Bool // the last probe has timed out
-}
-
-// outage returns how long all nodes have been down, or 0.
-func (c *Client) outage() time.Duration {
-	var since time.Time
-	for i := range c.nodes {
-		w := c.downWatch(i)
-		if w == nil {
-			return 0
-		}
-		if w.began.After(since) {
-			since = w.began
-		}
-	}
-	return time.Since(since)
 }
 
 // hurries reports whether an outage leaves the call only one round of tries.
@@ -54,7 +43,13 @@ func (k *call) hurries(ctx context.Context) bool {
 	deadline, _ := ctx.Deadline()
 	wait := k.remainingWait()
 	timeout := time.Until(deadline) - wait
-	return k.client.outage() > max(wait, timeout-outageSlack) && !isNested(ctx)
+	least := max(wait, timeout-outageSlack, minOutage)
+	for i := range k.nodes {
+		if w := k.client.downWatch(i); w == nil || time.Since(w.began) <= least {
+			return false
+		}
+	}
+	return !isNested(ctx)
 }
 
 // outlasts reports whether the call goes on although node i has turned its key away.
@@ -119,11 +114,6 @@ func (c *Client) downWatch(i int) *nodeWatch {
 		return w.(*nodeWatch)
 	}
 	return nil
-}
-
-func (c *Client) isSilent(i int) bool {
-	w := c.downWatch(i)
-	return w != nil && w.silent.Load()
 }
 
 // responded records that node i has decided a call.

@@ -40,6 +40,7 @@ const http = loadBuiltin('node:http')
 const https = loadBuiltin('node:https')
 const { Module, createRequire } = loadBuiltin('node:module')
 const net = loadBuiltin('node:net')
+const { isIP } = loadBuiltin('node:net')
 const { resolve: resolvePath } = loadBuiltin('node:path')
 const { scheduler, setImmediate: nextTurn } = loadBuiltin('node:timers/promises')
 const { promisify, types: is } = loadBuiltin('node:util')
@@ -892,7 +893,8 @@ const joinShutdown = () => delayServers(() => {
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
 function registerResumes(poller) {
   joinShutdown()
-  return startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling)
+  // An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see.
+  return detached(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
 }
 
 /** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
@@ -923,7 +925,7 @@ function startPoller(poller, polling) {
   for (const other of replaced) Object.assign(other, { replacedBy: registration }).stop?.()
   registration.owners.add(registration).add(client)
   registrations.add(registration)
-  if (poller.polls !== false) detached(() => poll(registration, polling, controller.signal))
+  if (poller.polls !== false) poll(registration, polling, controller.signal)
   return registration
 }
 
@@ -931,7 +933,8 @@ function startPoller(poller, polling) {
 const pollersOf = client => [...registrations].filter(registration => registration.client === client)
 
 /**
- * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive.
+ * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive. Only its polls
+ * are detached, because a lookup and its log can need the AsyncLocalStorage of the code that has registered them.
  * @param {Poller} poller
  * @param {typeof lookupPolling} polling
  * @param {AbortSignal} signal
@@ -949,7 +952,8 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
-      const { questions, poll_after: after } = await client.questions({ ...query, limit: slots - running.size }, signal)
+      const ask = client.questions.bind(client, { ...query, limit: slots - running.size }, signal)
+      const { questions, poll_after: after } = await detached(ask)
       if (signal.aborted || shutdown.isStopping()) return
       for (const question of questions ?? []) {
         /** @type {Promise<unknown>} */
@@ -1351,10 +1355,13 @@ async function noteError(call, owner) {
  */
 
 const watchPause = 300
-// A probe keeps the process alive while it connects. So the probes of silent nodes end together, and leave a gap for an exit.
-const roundTime = tryTimeout + watchPause
+// A probe keeps the process alive while it connects, which can take probeTimeout. So the later probes of all nodes start
+// together, and leave a gap for an exit.
+const roundTime = probeTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
+// This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
+const minOutage = 8000
 // A call can give up one pause before its deadline. This margin makes sure that the next call is refused at once.
 const outageSlack = 1500
 
@@ -1413,7 +1420,7 @@ class Outage {
   hurries(wait, timeout) {
     if (!this.indexes.every(index => this.isDown(index)) || isNested()) return false
     const since = Math.max(...this.watchAll().map(watch => watch.began))
-    return performance.now() - since > Math.max(wait, timeout - outageSlack)
+    return performance.now() - since > Math.max(wait, timeout - outageSlack, minOutage)
   }
 
   /** @returns {Watch[]} */
@@ -1450,13 +1457,11 @@ class Outage {
   /** @type {(index: number, watch: Watch) => Promise<void>} */
   async #probe(index, watch) {
     const { signal } = this.probes
-    const laterTimeout = watch.isSilent ? roundTime - performance.now() % roundTime : tryTimeout
-    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? laterTimeout : probeTimeout, signal)
+    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? tryTimeout : probeTimeout, signal)
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    const isRefused = watch.isDown && !timedOut // Calls still try such a node, so it needs fewer probes.
-    sleep(isRefused ? checkPause : watchPause, true).then(() => {
+    sleep(watch.isDown ? roundTime - performance.now() % roundTime : watchPause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
@@ -4856,6 +4861,14 @@ class Client {
         if (options.signal) socket.unref()
         if (socket.connecting) socket.once('connect', () => { unsent = false })
         else unsent = false
+        if (!isProbe || !options.signal) return
+        // In spite of unref, a socket keeps the process alive while it connects. A slow name server does not count.
+        const limitConnect = () => setTimeout(async () => {
+          await scheduler.yield() // as in abandon
+          if (unsent) abandon()
+        }, probeTimeout).unref()
+        if (isIP(options.host)) limitConnect()
+        else socket.once('lookup', limitConnect)
       })
       request.end(body)
     })
@@ -8053,4 +8066,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.031697dd732109b5')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.078409bca56994b6')] ??= module.exports
