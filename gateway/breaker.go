@@ -22,11 +22,13 @@ var errNotWanted = onced.Problemf(onced.CodeUnavailable, "the client has left or
 // passBreaker takes a slot if one is free, unless the route's breaker refuses the request. The breaker concerns only keys without
 // a record, and first delays them for up to left.
 func (o *operation) passBreaker(left time.Duration) error {
-	route := o.policy.Match
-	if o.policy.HasBreaker {
-		target := breaker.TargetOf(o.req, o.body)
-		o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout, o.policy.Wait)
+	if !o.policy.HasBreaker {
+		o.takeSlot()
+		return nil
 	}
+	route := o.policy.Match
+	target := breaker.TargetOf(o.req, o.body)
+	o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout, o.policy.Wait)
 	cause := o.circuit.Stopped()
 	if cause == "" {
 		if o.takeSlot() || !o.circuit.HasDelayed() {

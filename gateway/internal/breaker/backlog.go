@@ -41,10 +41,11 @@ type pace struct {
 // note counts an attempt for which the service has worked. That includes a slow 4xx, such as a declined card.
 func (p *pace) note(a *Attempt, result Result) {
 	b := a.b
-	took := time.Since(a.startedAt)
+	now := time.Now()
+	took := now.Sub(a.startedAt)
 	isSlow := took > b.quickTime()
 	if took >= b.timeout {
-		p.timedOutAt = time.Now()
+		p.timedOutAt = now
 		p.noteQueue()
 	}
 	if result == Failed || (result == Neutral && !isSlow) {
@@ -58,19 +59,19 @@ func (p *pace) note(a *Attempt, result Result) {
 	case isSlow && b.isSilent() && !b.isRecent(p.timedOutAt): // Timeouts explain a silence too.
 		p.excess = took - b.quickTime()
 		if !b.isRecent(p.queuedAt) { // Otherwise, a round has caused the silence.
-			p.stalledAt = time.Now()
+			p.stalledAt = now
 		}
 		p.queuedAt = time.Time{}
 	case took > b.workTime():
 		p.noteQueue()
 	case p.quickRow >= quickRow:
-		p.quickAt = time.Now()
+		p.quickAt = now
 		p.excess = 0
 	}
 	if !a.isTrial {
-		p.heardAt = time.Now()
+		p.heardAt = now
 	}
-	p.finished = append(p.finished, time.Now())
+	p.finished = append(p.finished, now)
 	if len(p.finished) > maxFinished {
 		p.finished = p.finished[1:]
 	}
@@ -95,19 +96,16 @@ func (b *Breaker) isRecent(t time.Time) bool { return time.Since(t) < b.timeout 
 // workTime returns how long an attempt takes at most unless it waits in a queue.
 func (b *Breaker) workTime() time.Duration { return min(b.timeout, b.quickTime()+b.pace.excess*3/2) }
 
-// isInDoubt reports whether a stall may just have ended. The next responses show whether a queue is growing.
-func (b *Breaker) isInDoubt() bool {
-	return b.pace.excess > 0 && time.Since(b.pace.stalledAt) < b.roundTime()/2
-}
-
 // patience returns the age at which a running attempt is overdue.
 func (b *Breaker) patience() time.Duration {
 	if time.Since(b.pace.quickAt) >= quickFor { // On a slow route, a burst looks like a queue.
 		return b.timeout
 	}
 	patience := b.workTime()
-	hasQueue := b.isRecent(b.pace.queuedAt) || b.isInDoubt()
-	if hasQueue && len(b.queue.waiters) > 0 { // Otherwise, all waiters would start whenever the oldest attempts are young.
+	// If a stall may just have ended, only the next responses show whether a queue is growing.
+	isInDoubt := time.Since(b.pace.stalledAt) < b.roundTime()/2
+	hasQueue := b.isRecent(b.pace.queuedAt) || isInDoubt
+	if hasQueue && b.isDelaying() { // Otherwise, all waiters would start whenever the oldest attempts are young.
 		return 0
 	}
 	if b.isSilent() && b.wait > 0 {
@@ -144,7 +142,7 @@ func (b *Breaker) backlog() backlog {
 		return backlog{}
 	}
 	period := b.timeout * 85 / 100
-	if len(b.queue.waiters) > 0 { // They take all room at once, so an error of the estimate would hit many.
+	if b.isDelaying() { // Waiters take all room at once, so an error of the estimate would hit many.
 		period = b.timeout * 80 / 100
 	}
 	room := b.pace.finishedIn(period) + 1 - len(running)

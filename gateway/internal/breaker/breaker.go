@@ -49,7 +49,7 @@ type Breaker struct {
 	queue   queue
 }
 
-// Attempt is a request that may go to the service. A nil Attempt is never stopped, and its Start and End do nothing.
+// Attempt is a request that may go to the service. Start and End of a nil Attempt do nothing.
 type Attempt struct {
 	b       *Breaker
 	account string
@@ -75,23 +75,19 @@ func (b *Breaker) Attempt(account string, target Target, timeout, wait time.Dura
 
 // Stopped returns why a new key should not start at once, or "".
 func (a *Attempt) Stopped() string {
-	if a == nil {
-		return ""
-	}
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
-	late := a.b.backlog()
-	return a.cause(late, a.b.queue.roomFor(late))
+	return a.cause(a.b.pacedBacklog())
 }
 
-// cause returns why the attempt is stopped, or "". room is how many more attempts a service with a backlog may get.
-func (a *Attempt) cause(late backlog, room int) string {
+// cause returns why the attempt is stopped, or "".
+func (a *Attempt) cause(late backlog) string {
 	switch {
 	case a.b.stops.covers(everyone, a.target):
 		return "keeps failing"
 	case a.b.stops.covers(a.account, a.target):
 		return "keeps failing for this account"
-	case room <= 0 && late.affects(a.account):
+	case late.room <= 0 && late.affects(a.account):
 		return "is too far behind"
 	}
 	return ""

@@ -14,8 +14,7 @@ const (
 
 // queue contains the delayed attempts.
 type queue struct {
-	waiters   []*waiter // oldest first
-	isTicking bool
+	waiters   []*waiter // oldest first. Only tick removes them, and it repeats as long as there are any.
 	stoppedAt time.Time // when a waiter was last stopped, and did not just lack a slot
 	nextRound time.Time // before which a service with a backlog gets none of them
 }
@@ -26,25 +25,24 @@ type waiter struct {
 	turn  chan struct{} // is closed when the attempt starts
 
 	// Comparing thousands of waiters in each tick would be slow, so the likeness is kept until the next trial.
-	alike      float64
-	alikeAt    time.Time
-	isCompared bool
+	alike   float64 // 0 before the first comparison
+	alikeAt time.Time
 }
 
-// roomFor returns how many waiters a service with a backlog may get now. Between two rounds, it gets none.
-func (q *queue) roomFor(late backlog) int {
-	if time.Now().Before(q.nextRound) {
-		return 0
+func (b *Breaker) isDelaying() bool { return len(b.queue.waiters) > 0 }
+
+// pacedBacklog returns the backlog for attempts that can wait. Between two rounds, it has no room.
+func (b *Breaker) pacedBacklog() backlog {
+	late := b.backlog()
+	if time.Now().Before(b.queue.nextRound) {
+		late.room = 0
 	}
-	return late.room
+	return late
 }
 
 // HasDelayed reports whether attempts were delayed recently. They start close together, and can fill a route that
 // would otherwise have had room.
 func (a *Attempt) HasDelayed() bool {
-	if a == nil {
-		return false
-	}
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
 	return time.Since(a.b.queue.stoppedAt) < 3*a.b.timeout
@@ -66,8 +64,7 @@ func (a *Attempt) Await(ctx context.Context, enter func() bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if a.number == 0 { // It cannot wait for the next round.
-		late := b.backlog()
-		b.admit([]*waiter{w}, late, late.room)
+		b.admit([]*waiter{w}, b.backlog())
 	}
 	w.enter = nil
 	return a.number != 0
@@ -77,11 +74,10 @@ func (b *Breaker) add(w *waiter) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := &b.queue
-	q.waiters = append(q.waiters, w)
-	if !q.isTicking {
-		q.isTicking = true
+	if !b.isDelaying() {
 		time.AfterFunc(0, b.tick)
 	}
+	q.waiters = append(q.waiters, w)
 }
 
 // tick starts the waiters whose turn has come, and repeats as long as there are others.
@@ -90,13 +86,12 @@ func (b *Breaker) tick() {
 	defer b.mu.Unlock()
 	q := &b.queue
 	q.waiters = slices.DeleteFunc(q.waiters, func(w *waiter) bool { return w.number != 0 || w.enter == nil })
-	q.isTicking = len(q.waiters) > 0
-	if !q.isTicking {
+	if !b.isDelaying() {
 		return
 	}
 	time.AfterFunc(tick, b.tick)
-	late := b.backlog()
-	isFull := b.admit(q.waiters, late, q.roomFor(late)) <= 0
+	late := b.pacedBacklog()
+	isFull := b.admit(q.waiters, late) <= 0
 	if isFull && late.accounts != nil && time.Now().After(q.nextRound) {
 		q.nextRound = time.Now().Add(b.roundTime())
 	}
@@ -104,32 +99,31 @@ func (b *Breaker) tick() {
 
 // admit starts the first few waiters that are not stopped, and the least suspect of those for which a trial is due. It returns
 // the room that is left.
-func (b *Breaker) admit(waiters []*waiter, late backlog, room int) int {
+func (b *Breaker) admit(waiters []*waiter, late backlog) int {
 	var trial *waiter
-	admitted := 0
-	hasStopped := false
+	limit := perTick
 	for _, w := range waiters {
-		if admitted == perTick {
-			return room - admitted
+		if limit == 0 {
+			break
 		}
-		if w.cause(late, room-admitted) == "" {
+		if w.cause(late) == "" {
 			if w.begin() {
-				admitted++
+				limit--
+				late.room--
 			}
 			continue
 		}
-		hasStopped = true
+		if b.isDelaying() {
+			b.queue.stoppedAt = time.Now()
+		}
 		if w.mayTry() && (trial == nil || w.alike < trial.alike) {
 			trial = w
 		}
 	}
-	if hasStopped && b.queue.isTicking {
-		b.queue.stoppedAt = time.Now()
-	}
 	if trial != nil && trial.begin() {
 		b.trialsOf(trial.account).take(trial.Attempt)
 	}
-	return room - admitted
+	return late.room
 }
 
 // mayTry reports whether a trial is due for the waiter.
@@ -138,10 +132,9 @@ func (w *waiter) mayTry() bool {
 	if !t.isDue(0) {
 		return false
 	}
-	if !w.isCompared || w.alikeAt != t.at {
+	if w.alike == 0 || w.alikeAt != t.at {
 		w.alike = w.likeness()
 		w.alikeAt = t.at
-		w.isCompared = true
 	}
 	return t.isDue(w.alike)
 }

@@ -19,7 +19,7 @@ type stops map[string]*stop
 
 type stop struct {
 	after    uint64 // the number of the attempt after which one must succeed
-	until    time.Time
+	failedAt time.Time
 	trials   trials
 	endpoint endpoint   // that all failures share
 	failures []*Attempt // the latest ones
@@ -28,18 +28,18 @@ type stop struct {
 }
 
 func newStop(e endpoint) *stop {
-	return &stop{until: time.Now().Add(maxStop), trials: trials{since: time.Now()}, endpoint: e}
+	return &stop{failedAt: time.Now(), trials: trials{since: time.Now()}, endpoint: e}
 }
 
 // extend notes another failure.
 func (s *stop) extend(failure *Attempt) {
-	s.until = time.Now().Add(maxStop)
+	s.failedAt = time.Now()
 	s.endpoint = s.endpoint.with(failure.target)
 	s.failures = latest(append(s.failures, failure))
 }
 
 func (s stops) has(account string) bool {
-	return s[account] != nil && time.Now().Before(s[account].until)
+	return s[account] != nil && time.Since(s[account].failedAt) < maxStop
 }
 
 func (s stops) covers(account string, target Target) bool {

@@ -44,20 +44,16 @@ func (t *trials) undo(a *Attempt) {
 	}
 }
 
-// suspects returns the latest attempts that have failed or hang, among those that stop an account.
-func (b *Breaker) suspects(account string) []*Attempt {
-	if b.stops.has(account) {
-		return b.stops[account].failures
-	}
-	return latest(b.open)
-}
-
 func latest(attempts []*Attempt) []*Attempt { return attempts[max(len(attempts)-maxFailures, 0):] }
 
-// likeness returns how much a request resembles the suspects, from 0 to about 1. Its account and its target count half each.
-// Among equals, the one that arrived farthest from them is the least alike, because the bad rows of a job are often neighbors.
+// likeness returns how much a request resembles the latest attempts that have failed or hang, from 0 to about 1. Its account and
+// its target count half each. Among equals, the one that arrived farthest from them is the least alike, because the bad rows of a
+// job are often neighbors.
 func (a *Attempt) likeness() float64 {
-	suspects := a.b.suspects(a.account)
+	suspects := latest(a.b.open)
+	if a.b.stops.has(a.account) {
+		suspects = a.b.stops[a.account].failures
+	}
 	var own, target, nearness float64
 	for _, s := range suspects {
 		if s.account == a.account {
