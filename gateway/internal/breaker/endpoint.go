@@ -7,14 +7,13 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 const (
 	maxSegments = 12 // of a target; the last one contains the rest
 	bodyStart   = 40 // bytes, which name the operation in GraphQL and JSON-RPC
 	maxNames    = 3  // of an endpoint, above which they no longer count
-
-	digits = "0123456789"
 
 	// anySegment stands for the segments in which requests differ, such as IDs.
 	anySegment = "*"
@@ -28,7 +27,7 @@ type Target struct {
 
 // TargetOf returns the target of a request, which consists of the start of its body, its method, its path, and its query.
 func TargetOf(r *http.Request, body []byte) Target {
-	words := bytes.FieldsFunc(body[:min(len(body), bodyStart)], func(c rune) bool { return strings.ContainsRune(digits, c) })
+	words := bytes.FieldsFunc(body[:min(len(body), bodyStart)], unicode.IsDigit)
 	operation := crc32.ChecksumIEEE(bytes.Join(words, nil))
 	return parseTarget(fmt.Sprintf("%d/%s%.200s/%.100s", operation, r.Method, r.URL.Path, r.URL.RawQuery))
 }
@@ -36,7 +35,7 @@ func TargetOf(r *http.Request, body []byte) Target {
 func parseTarget(text string) Target {
 	t := Target{segments: strings.SplitN(text, "/", maxSegments)}
 	for _, segment := range t.segments {
-		if !strings.ContainsAny(segment, digits) {
+		if !strings.ContainsFunc(segment, unicode.IsDigit) {
 			t.name += "/" + segment
 		}
 	}
