@@ -46,7 +46,7 @@ func (p *pace) note(a *Attempt, result Result) {
 	isSlow := took > b.quickTime()
 	if took >= b.timeout {
 		p.timedOutAt = now
-		p.noteQueue()
+		p.queuedAt = now
 	}
 	if result == Failed || (result == Neutral && !isSlow) {
 		return
@@ -63,7 +63,7 @@ func (p *pace) note(a *Attempt, result Result) {
 		}
 		p.queuedAt = time.Time{}
 	case took > b.workTime():
-		p.noteQueue()
+		p.queuedAt = now
 	case p.quickRow >= quickRow:
 		p.quickAt = now
 		p.excess = 0
@@ -75,11 +75,6 @@ func (p *pace) note(a *Attempt, result Result) {
 	if len(p.finished) > maxFinished {
 		p.finished = p.finished[1:]
 	}
-}
-
-func (p *pace) noteQueue() {
-	p.queuedAt = time.Now()
-	p.excess = 0
 }
 
 // finishedIn returns how many attempts the service has finished in the last period.
