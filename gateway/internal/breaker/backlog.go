@@ -103,8 +103,9 @@ func (b *Breaker) patience() time.Duration {
 	if hasQueue && b.isDelaying() { // Otherwise, all waiters would start whenever the oldest attempts are young.
 		return 0
 	}
-	if b.isSilent() && b.wait > 0 {
-		// A silent service hangs, or works on a slow batch. A delayed request must be able to wait until that shows.
+	if b.isSilent() && b.wait > 0 && !slices.Contains(affected(b.open), everyone) {
+		// A service that is silent for many accounts probably hangs. For one or two, it may work on a slow batch, and a delayed
+		// request must be able to wait until that shows.
 		return max(patience, b.timeout-max(b.wait, usualWait))
 	}
 	return patience
