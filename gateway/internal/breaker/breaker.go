@@ -37,16 +37,17 @@ const (
 
 // Breaker is safe for concurrent use. The zero value stops nothing.
 type Breaker struct {
-	mu      sync.Mutex
-	timeout time.Duration // of the route
-	wait    time.Duration // likewise
-	arrived int           // the number of attempts
-	started uint64        // the number of those that have started
-	open    []*Attempt    // that run or have failed, and started after all that have succeeded; oldest first
-	stops   stops
-	pace    pace
-	trials  trials // of the accounts that have no stop of their own
-	queue   queue
+	mu       sync.Mutex
+	timeout  time.Duration // of the route
+	wait     time.Duration // likewise
+	arrived  int           // the number of attempts
+	started  uint64        // the number of those that have started
+	open     []*Attempt    // that run or have failed, and started after all that have succeeded; oldest first
+	stops    stops
+	failedAt time.Time // when enough attempts last failed in a row
+	pace     pace
+	trials   trials // of the accounts that have no stop of their own
+	queue    queue
 }
 
 // Attempt is a request that may go to the service. Start and End of a nil Attempt do nothing.

@@ -12,6 +12,9 @@ const (
 	maxFailures = 10
 	// maxStop is how long a stop lasts without another failure.
 	maxStop = 10 * time.Minute
+	// A stop that begins within relapseTime of the last one has rare trials from the start. Otherwise, a service that fails most
+	// requests would be open again after a few quick trials.
+	relapseTime = time.Minute
 )
 
 // stops contains the accounts for which the service fails, or everyone.
@@ -25,10 +28,6 @@ type stop struct {
 	failures []*Attempt // the latest ones
 
 	worksElsewhere bool // the account has had a success that does not end the stop
-}
-
-func newStop(e endpoint) *stop {
-	return &stop{failedAt: time.Now(), trials: trials{since: time.Now()}, endpoint: e}
 }
 
 // extend notes another failure.
@@ -70,7 +69,7 @@ func (s stops) lift(success *Attempt, earlier []*Attempt) {
 				failures[a.account]++
 			}
 			if failures[a.account] == ownTrouble {
-				s[a.account] = newStop(shared)
+				s[a.account] = &stop{failedAt: time.Now(), endpoint: shared}
 			}
 		}
 	}
@@ -97,11 +96,16 @@ func (b *Breaker) noteFailure(i int) {
 		b.stops = stops{}
 	}
 	maps.DeleteFunc(b.stops, func(account string, _ *stop) bool { return !b.stops.has(account) })
+	schedule := trials{since: time.Now()}
+	if time.Since(b.failedAt) < relapseTime {
+		schedule = trials{at: time.Now()}
+	}
+	b.failedAt = time.Now()
 	row := b.open[end-maxFailures : end]
 	for _, account := range affected(row) {
 		if !b.stops.has(account) {
-			b.stops[account] = newStop(endpoint{})
-			*b.trialsOf(account) = b.stops[account].trials
+			b.stops[account] = &stop{failedAt: b.failedAt}
+			*b.trialsOf(account) = schedule
 		}
 		b.stops[account].after = row[0].number
 		for _, failure := range row {

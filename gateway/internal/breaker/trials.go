@@ -11,7 +11,7 @@ const (
 
 // trials spaces out the attempts that start despite a stop, to find out whether the service is back. The first one is due at once.
 type trials struct {
-	since      time.Time // when the stop began; zero for a backlog, whose trials are rare from the start
+	since      time.Time // when the stop began; zero for a backlog or a relapse, whose trials are rare from the start
 	last       *Attempt
 	at, before time.Time // of the last trial, and of the one before it
 }
