@@ -6,10 +6,12 @@ import (
 	"time"
 )
 
-// Delayed attempts start a few at a time, so that a service that has not recovered stops the rest.
+// Delayed attempts start a few at a time, so that a service that has not recovered stops the rest. A tick starts one, and another
+// for every finishedPerStart attempts that the service has finished within a timeout, up to perTick.
 const (
-	tick    = 25 * time.Millisecond
-	perTick = 10
+	tick             = 25 * time.Millisecond
+	perTick          = 10
+	finishedPerStart = 12
 )
 
 // queue contains the delayed attempts.
@@ -101,7 +103,7 @@ func (b *Breaker) tick() {
 // the room that is left.
 func (b *Breaker) admit(waiters []*waiter, late backlog) int {
 	var trial *waiter
-	limit := perTick
+	limit := min(1+b.pace.finishedIn(b.timeout)/finishedPerStart, perTick)
 	for _, w := range waiters {
 		if limit == 0 {
 			break
