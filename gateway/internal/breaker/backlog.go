@@ -93,22 +93,21 @@ func (b *Breaker) workTime() time.Duration { return min(b.timeout, b.quickTime()
 
 // patience returns the age at which a running attempt is overdue.
 func (b *Breaker) patience() time.Duration {
-	if time.Since(b.pace.quickAt) >= quickFor { // On a slow route, a burst looks like a queue.
-		return b.timeout
-	}
-	patience := b.workTime()
 	// If a stall may just have ended, only the next responses show whether a queue is growing.
 	isInDoubt := time.Since(b.pace.stalledAt) < b.roundTime()/2
 	hasQueue := b.isRecent(b.pace.queuedAt) || isInDoubt
 	if hasQueue && b.isDelaying() { // Otherwise, all waiters would start whenever the oldest attempts are young.
 		return 0
 	}
+	if time.Since(b.pace.quickAt) >= quickFor { // On a slow route, a burst looks like a queue.
+		return b.timeout
+	}
 	if b.isSilent() && b.wait > 0 && !slices.Contains(affected(b.open), everyone) {
 		// A service that is silent for many accounts probably hangs. For one or two, it may work on a slow batch, and a delayed
 		// request must be able to wait until that shows.
-		return max(patience, b.timeout-max(b.wait, usualWait))
+		return max(b.workTime(), b.timeout-max(b.wait, usualWait))
 	}
-	return patience
+	return b.workTime()
 }
 
 // backlog says who would probably wait in the service's queue until the timeout.
