@@ -224,6 +224,10 @@ func (o *operation) matchLocation(location string) (routes.Match, *url.URL) {
 // route's breaker.
 func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, unstored *onced.Response) {
 	o.circuit.End(r.breakerResult())
+	isAwaited := !o.async && !o.client.detached // Otherwise, the end of the handler cancels the context.
+	if o.delayed && isAwaited && o.req.Context().Err() != nil {
+		o.circuit.Abandon()
+	}
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
 	if r.outcome == protect.Executed && (!r.store || o.policy.OmitsResponse && !r.repeats) {
 		e.Response = outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: r.status, BodyOmitted: true}, r.mark)

@@ -16,9 +16,10 @@ const (
 
 // queue contains the delayed attempts.
 type queue struct {
-	waiters   []*waiter // oldest first. Only tick removes them, and it repeats as long as there are any.
-	stoppedAt time.Time // when a waiter was last stopped, and did not just lack a slot
-	nextRound time.Time // before which a service with a backlog gets none of them
+	waiters     []*waiter // oldest first. Only tick removes them, and it repeats as long as there are any.
+	stoppedAt   time.Time // when a waiter was last stopped, and did not just lack a slot
+	abandonedAt time.Time // see Abandon
+	nextRound   time.Time // before which a service with a backlog gets none of them
 }
 
 type waiter struct {
@@ -55,8 +56,7 @@ func (a *Attempt) HasDelayed() bool {
 func (a *Attempt) Await(ctx context.Context, enter func() bool) bool {
 	b := a.b
 	w := &waiter{Attempt: a, enter: enter, turn: make(chan struct{})}
-	if ctx.Err() == nil {
-		b.add(w)
+	if ctx.Err() == nil && b.add(w) {
 		select {
 		case <-w.turn:
 			return true
@@ -72,14 +72,27 @@ func (a *Attempt) Await(ctx context.Context, enter func() bool) bool {
 	return a.number != 0
 }
 
-func (b *Breaker) add(w *waiter) {
+// Abandon notes that the caller of a delayed attempt has left before the response. In an overload, the delay adds to the time in
+// the service's queue, so such callers get more responses without it. No further attempt is then delayed for maxStop.
+func (a *Attempt) Abandon() {
+	a.b.mu.Lock()
+	defer a.b.mu.Unlock()
+	a.b.queue.abandonedAt = time.Now()
+}
+
+// add delays the waiter, unless that would probably make its caller leave. It reports whether the waiter is delayed.
+func (b *Breaker) add(w *waiter) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := &b.queue
+	if time.Since(q.abandonedAt) < maxStop {
+		return false
+	}
 	if !b.isDelaying() {
 		time.AfterFunc(0, b.tick)
 	}
 	q.waiters = append(q.waiters, w)
+	return true
 }
 
 // tick starts the waiters whose turn has come, and repeats as long as there are others.
