@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -25,7 +26,9 @@ type outage struct {
 	lookup    bool
 	noBreaker bool
 	wait      Duration
-	retries   bool // a client retries after a 503, as Retry-After says
+	timeout   Duration
+	patience  time.Duration // after which a client leaves; 0 means an hour
+	retries   bool          // a client retries after a 503, as Retry-After says
 
 	// serve returns how long the service takes, and its status. at is the time since the start.
 	serve func(at time.Duration, account string, random *rand.Rand) (time.Duration, int)
@@ -34,6 +37,7 @@ type outage struct {
 // damage is the result of an outage.
 type damage struct {
 	keys, succeeded int
+	served          int           // clients that got a 201 before they left
 	unknown         int           // attempts
 	forOperator     int           // keys, when all is quiet
 	refused         int           // requests, apart from those of the account 0
@@ -69,7 +73,7 @@ func (c outage) run(t *testing.T) (d damage) {
 		go service.Serve(listener)
 		defer service.Close()
 
-		route, table := Route{Match: "POST /charge", Wait: c.wait}, newHookedKeeper()
+		route, table := Route{Match: "POST /charge", Wait: c.wait, Timeout: c.timeout}, newHookedKeeper()
 		if c.lookup {
 			route.OnUnknown, route.Probe = "probe", "GET /charges?key={key}"
 		}
@@ -104,7 +108,13 @@ func (c outage) run(t *testing.T) (d damage) {
 		account := func(key int) string { return strconv.Itoa(key % cmp.Or(c.accounts, 100)) }
 		var clients sync.WaitGroup
 		for key := range d.keys {
-			clients.Go(func() { c.send(g, account(key), key) })
+			clients.Go(func() {
+				if c.send(g, account(key), key) {
+					mu.Lock()
+					defer mu.Unlock()
+					d.served++
+				}
+			})
 			time.Sleep(time.Second / time.Duration(c.rate))
 		}
 		clients.Wait()
@@ -115,18 +125,21 @@ func (c outage) run(t *testing.T) (d damage) {
 			}
 		}
 	})
-	t.Logf("%d keys: %d succeeded, %d unknown, %d for an operator; %d refusals; the last failure was at %s",
-		d.keys, d.succeeded, d.unknown, d.forOperator, d.refused, d.lastFailure)
+	t.Logf("%d keys: %d succeeded, %d served, %d unknown, %d for an operator; %d refusals; the last failure was at %s",
+		d.keys, d.succeeded, d.served, d.unknown, d.forOperator, d.refused, d.lastFailure)
 	return d
 }
 
-func (c outage) send(g *Gateway, account string, key int) {
+// send reports whether the client got a 201 before it left.
+func (c outage) send(g *Gateway, account string, key int) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(c.patience, time.Hour))
+	defer cancel()
 	for {
-		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/charge", nil)
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "/charge", nil)
 		r.Header = http.Header{"X-Account": {account}, onced.KeyHeader: {strconv.Itoa(key)}}
 		g.ServeHTTP(w, r)
 		if !c.retries || w.Code != http.StatusServiceUnavailable {
-			return
+			return w.Code == http.StatusCreated && ctx.Err() == nil
 		}
 		seconds, _ := strconv.Atoi(w.Header().Get("Retry-After"))
 		time.Sleep(time.Duration(seconds) * time.Second)
@@ -224,6 +237,67 @@ func testOverloadedService(t *testing.T, long bool) {
 				}
 			})
 		}
+	}
+}
+
+// slowdown returns an outage in which a service that was quick takes as long as slow says, and always succeeds.
+func slowdown(rate int, lasts time.Duration, slow func(at time.Duration, r *rand.Rand) time.Duration) outage {
+	return outage{rate: rate, lasts: lasts, serve: func(at time.Duration, _ string, r *rand.Rand) (time.Duration, int) {
+		if at < serviceDown {
+			return promptly, http.StatusCreated
+		}
+		return slow(at, r), http.StatusCreated
+	}}
+}
+
+// testPriceOfDelays limits what delays and quick trials may cost, compared with a breaker that only refuses.
+func testPriceOfDelays(t *testing.T) {
+	const second = time.Second
+	mostFail := badMinute(promptly+time.Microsecond, 0.8) // No failure ends just as another request starts.
+
+	hang := badMinute(time.Hour, 1)
+	hang.rate = 10
+	hang.timeout = "2m"
+
+	var free time.Duration
+	oneWorker := slowdown(1, 5*time.Minute, func(at time.Duration, _ *rand.Rand) time.Duration {
+		free = max(free, at) + 3*second
+		return free - at
+	})
+
+	neverQuick := overload(1)
+	neverQuick.lasts = 5 * time.Minute
+
+	impatient := overload(15)
+	impatient.lasts = 3 * time.Minute
+	impatient.patience = 30 * second
+
+	mixedBatch := slowdown(10, 100*second, func(_ time.Duration, r *rand.Rand) time.Duration {
+		return 12*second + time.Duration(r.Int64N(int64(17*second)))
+	})
+
+	for _, c := range []struct {
+		name        string
+		outage      outage
+		wait        Duration
+		leastServed int
+		mostUnknown int
+	}{
+		// The comments have the results of release 1.2.0.
+		{"80 percent fail", mostFail, "30s", 4000, 500},                // 1,909 and 184
+		{"a hang with a long timeout", hang, "30s", 400, 308},          // 208 and 308
+		{"one worker", oneWorker, "30s", 30, 0},                        // 39 and 0
+		{"one worker that was never quick", neverQuick, "30s", 13, 59}, // 13 and 59
+		{"impatient clients", impatient, "30s", 850, 0},                // 1,027 and 0
+		{"a mixed batch without wait", mixedBatch, "0s", 955, 0},       // 961 and 0
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			c.outage.wait = c.wait
+			d := c.outage.run(t)
+			if d.served < c.leastServed || d.unknown > c.mostUnknown {
+				t.Errorf("want at least %d served, and at most %d unknown", c.leastServed, c.mostUnknown)
+			}
+		})
 	}
 }
 

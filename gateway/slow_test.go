@@ -18,3 +18,5 @@ func TestBreakerLeavesAWorkingServiceAlone(t *testing.T) {
 // TestOrdinaryTraffic verifies that the breaker loses no request that the service can answer in time. Release 1.1.0 serves
 // all of them.
 func TestOrdinaryTraffic(t *testing.T) { testOrdinaryTraffic(t, false) }
+
+func TestPriceOfDelays(t *testing.T) { testPriceOfDelays(t) }

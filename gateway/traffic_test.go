@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -117,7 +118,9 @@ func (s *traffic) send(c call) {
 		status = http.StatusAccepted
 	}
 	start := time.Now()
-	s.g.ServeHTTP(w, r)
+	ctx, cancel := context.WithCancel(r.Context())
+	s.g.ServeHTTP(w, r.WithContext(ctx))
+	cancel() // So does net/http.
 	if status >= 500 {
 		return
 	}
@@ -226,6 +229,11 @@ func testOrdinaryTraffic(t *testing.T, all bool) {
 		{"a batch that fills the route", Route{}, batch(3000, 25*ms, call{account: "job", takes: 24 * second}), false},
 		{"a batch that fills a small route", Route{MaxConcurrent: "45"}, batch(150, 500*ms, call{account: "job", takes: 20 * second}), true},
 		{"an asynchronous batch", Route{}, batch(51, 400*ms, call{account: "job", takes: 20 * second, async: true}), true},
+		{"an import after an asynchronous batch", Route{}, func(s *traffic) {
+			batch(51, 400*ms, call{account: "job", takes: 20 * second, async: true})(s)
+			time.Sleep(2 * time.Minute)
+			importRows(1, 12)(s)
+		}, true},
 		{"a batch with a long timeout", long, batch(150, second, call{account: "job", takes: 100 * second}), true},
 		{"a mixed batch", Route{}, func(s *traffic) {
 			s.stream(900, 100*ms, func(time.Duration) call { return call{account: "job", takes: s.between(8*second, 29*second)} })
@@ -245,6 +253,10 @@ func testOrdinaryTraffic(t *testing.T, all bool) {
 		{"an import with 12 bad rows", Route{}, importRows(1, 12), true},
 		{"an import with 40 bad rows", Route{}, importRows(1, 40), true},
 		{"a parallel import", Route{}, importRows(8, 40), true},
+		{"two parallel imports", Route{}, func(s *traffic) {
+			importRows(8, 40)(s)
+			importRows(8, 40)(s)
+		}, true},
 		{"an import that does not wait for responses", Route{}, func(s *traffic) {
 			s.stream(200, 10*ms, func(at time.Duration) call {
 				if at < 500*ms || at >= 1500*ms {

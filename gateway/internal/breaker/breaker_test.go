@@ -113,21 +113,45 @@ func try(b *Breaker, account string) *Attempt {
 }
 
 func TestTrialsBeginAtOnceAndBecomeRarer(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T) {
-		var b Breaker
-		play(&b, times(10, "a-"))
-		var trials []int
-		for tenth := range 300 {
-			if a := try(&b, "a"); a != nil {
-				a.End(Failed)
-				trials = append(trials, tenth)
+	ten := times(10, "a-")
+	for _, c := range []struct{ name, script, want string }{
+		{"a first stop", ten, "[0 5 26 117 208 299]"},
+		{"a relapse", ten + "a+ 59s" + ten, "[91 182 273]"},
+		{"a later stop", ten + "a+ 1m" + ten, "[0 5 26 117 208 299]"},
+	} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			var b Breaker
+			play(&b, c.script)
+			var trials []int
+			for tenth := range 300 {
+				if a := try(&b, "a"); a != nil {
+					a.End(Failed)
+					trials = append(trials, tenth)
+				}
+				time.Sleep(100 * time.Millisecond)
 			}
-			time.Sleep(100 * time.Millisecond)
-		}
-		if got := fmt.Sprint(trials); got != "[0 5 26 117 208 299]" {
-			t.Errorf("the trials are at %s tenths of a second", got)
-		}
-	})
+			if got := fmt.Sprint(trials); got != c.want {
+				t.Errorf("%s: the trials are at %s tenths of a second, want %s", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestDelaysResumeAfterACallerHasLeft(t *testing.T) {
+	for after, want := range map[time.Duration]time.Duration{9 * time.Minute: 0, 10 * time.Minute: time.Second} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			var b Breaker
+			try(&b, "a").Abandon()
+			time.Sleep(after)
+			start := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			b.Attempt("a", parseTarget("pay"), time.Minute, time.Second).Await(ctx, func() bool { return false })
+			if took := time.Since(start); took != want {
+				t.Errorf("after %s, the delay is %s, want %s", after, took, want)
+			}
+		})
+	}
 }
 
 func TestAFailingAccountCannotTakeAllTrials(t *testing.T) {
