@@ -41,11 +41,12 @@ type pace struct {
 // note counts an attempt for which the service has worked. That includes a slow 4xx, such as a declined card.
 func (p *pace) note(a *Attempt, result Result) {
 	b := a.b
-	took := time.Since(a.startedAt)
+	now := time.Now()
+	took := now.Sub(a.startedAt)
 	isSlow := took > b.quickTime()
 	if took >= b.timeout {
-		p.timedOutAt = time.Now()
-		p.noteQueue()
+		p.timedOutAt = now
+		p.queuedAt = now
 	}
 	if result == Failed || (result == Neutral && !isSlow) {
 		return
@@ -58,27 +59,22 @@ func (p *pace) note(a *Attempt, result Result) {
 	case isSlow && b.isSilent() && !b.isRecent(p.timedOutAt): // Timeouts explain a silence too.
 		p.excess = took - b.quickTime()
 		if !b.isRecent(p.queuedAt) { // Otherwise, a round has caused the silence.
-			p.stalledAt = time.Now()
+			p.stalledAt = now
 		}
 		p.queuedAt = time.Time{}
 	case took > b.workTime():
-		p.noteQueue()
+		p.queuedAt = now
 	case p.quickRow >= quickRow:
-		p.quickAt = time.Now()
+		p.quickAt = now
 		p.excess = 0
 	}
 	if !a.isTrial {
-		p.heardAt = time.Now()
+		p.heardAt = now
 	}
-	p.finished = append(p.finished, time.Now())
+	p.finished = append(p.finished, now)
 	if len(p.finished) > maxFinished {
 		p.finished = p.finished[1:]
 	}
-}
-
-func (p *pace) noteQueue() {
-	p.queuedAt = time.Now()
-	p.excess = 0
 }
 
 // finishedIn returns how many attempts the service has finished in the last period.
@@ -95,26 +91,23 @@ func (b *Breaker) isRecent(t time.Time) bool { return time.Since(t) < b.timeout 
 // workTime returns how long an attempt takes at most unless it waits in a queue.
 func (b *Breaker) workTime() time.Duration { return min(b.timeout, b.quickTime()+b.pace.excess*3/2) }
 
-// isInDoubt reports whether a stall may just have ended. The next responses show whether a queue is growing.
-func (b *Breaker) isInDoubt() bool {
-	return b.pace.excess > 0 && time.Since(b.pace.stalledAt) < b.roundTime()/2
-}
-
 // patience returns the age at which a running attempt is overdue.
 func (b *Breaker) patience() time.Duration {
+	// If a stall may just have ended, only the next responses show whether a queue is growing.
+	isInDoubt := time.Since(b.pace.stalledAt) < b.roundTime()/2
+	hasQueue := b.isRecent(b.pace.queuedAt) || isInDoubt
+	if hasQueue && b.isDelaying() { // Otherwise, all waiters would start whenever the oldest attempts are young.
+		return 0
+	}
 	if time.Since(b.pace.quickAt) >= quickFor { // On a slow route, a burst looks like a queue.
 		return b.timeout
 	}
-	patience := b.workTime()
-	hasQueue := b.isRecent(b.pace.queuedAt) || b.isInDoubt()
-	if hasQueue && len(b.queue.waiters) > 0 { // Otherwise, all waiters would start whenever the oldest attempts are young.
-		return 0
+	if b.isSilent() && b.wait > 0 && !slices.Contains(affected(b.open), everyone) {
+		// A service that is silent for many accounts probably hangs. For one or two, it may work on a slow batch, and a delayed
+		// request must be able to wait until that shows.
+		return max(b.workTime(), b.timeout-max(b.wait, usualWait))
 	}
-	if b.isSilent() && b.wait > 0 {
-		// A silent service hangs, or works on a slow batch. A delayed request must be able to wait until that shows.
-		return max(patience, b.timeout-max(b.wait, usualWait))
-	}
-	return patience
+	return b.workTime()
 }
 
 // backlog says who would probably wait in the service's queue until the timeout.
@@ -144,7 +137,7 @@ func (b *Breaker) backlog() backlog {
 		return backlog{}
 	}
 	period := b.timeout * 85 / 100
-	if len(b.queue.waiters) > 0 { // They take all room at once, so an error of the estimate would hit many.
+	if b.isDelaying() { // Waiters take all room at once, so an error of the estimate would hit many.
 		period = b.timeout * 80 / 100
 	}
 	room := b.pace.finishedIn(period) + 1 - len(running)
