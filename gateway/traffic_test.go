@@ -44,6 +44,7 @@ type call struct {
 	takes         time.Duration
 	status        int // 0 means 201
 	async         bool
+	leavesAfter   time.Duration // 0 means that the client waits for the response
 }
 
 func runTraffic(t *testing.T, route Route, send func(*traffic)) (s *traffic) {
@@ -118,7 +119,7 @@ func (s *traffic) send(c call) {
 		status = http.StatusAccepted
 	}
 	start := time.Now()
-	ctx, cancel := context.WithCancel(r.Context())
+	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(c.leavesAfter, time.Hour))
 	s.g.ServeHTTP(w, r.WithContext(ctx))
 	cancel() // So does net/http.
 	if status >= 500 {
@@ -253,6 +254,13 @@ func testOrdinaryTraffic(t *testing.T, all bool) {
 		{"an import with 12 bad rows", Route{}, importRows(1, 12), true},
 		{"an import with 40 bad rows", Route{}, importRows(1, 40), true},
 		{"a parallel import", Route{}, importRows(8, 40), true},
+		{"an import after a customer has left", Route{}, func(s *traffic) {
+			for range 10 {
+				s.send(call{account: "ann", status: http.StatusBadGateway})
+			}
+			s.send(call{account: "ann", takes: 2 * second, leavesAfter: second})
+			importRows(1, 12)(s)
+		}, true},
 		{"two parallel imports", Route{}, func(s *traffic) {
 			importRows(8, 40)(s)
 			importRows(8, 40)(s)

@@ -73,7 +73,8 @@ func (a *Attempt) Await(ctx context.Context, enter func() bool) bool {
 }
 
 // Abandon notes that the caller of a delayed attempt has left before the response. In an overload, the delay adds to the time in
-// the service's queue, so such callers get more responses without it. No further attempt is then delayed for maxStop.
+// the service's queue, so such callers get more responses without it. For maxStop, no attempt is then delayed while the service
+// has a queue.
 func (a *Attempt) Abandon() {
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
@@ -85,7 +86,7 @@ func (b *Breaker) add(w *waiter) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := &b.queue
-	if time.Since(q.abandonedAt) < maxStop {
+	if time.Since(q.abandonedAt) < maxStop && b.isRecent(b.pace.queuedAt) {
 		return false
 	}
 	if !b.isDelaying() {
