@@ -40,7 +40,6 @@ const http = loadBuiltin('node:http')
 const https = loadBuiltin('node:https')
 const { Module, createRequire } = loadBuiltin('node:module')
 const net = loadBuiltin('node:net')
-const { isIP } = loadBuiltin('node:net')
 const { resolve: resolvePath } = loadBuiltin('node:path')
 const { scheduler, setImmediate: nextTurn } = loadBuiltin('node:timers/promises')
 const { promisify, types: is } = loadBuiltin('node:util')
@@ -1355,9 +1354,8 @@ async function noteError(call, owner) {
  */
 
 const watchPause = 300
-// A probe keeps the process alive while it connects, which can take probeTimeout. So the later probes of all nodes start
-// together, and leave a gap for an exit.
-const roundTime = probeTimeout + watchPause
+// A probe keeps the process alive while it connects. So the probes of silent nodes end together, and leave a gap for an exit.
+const roundTime = tryTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
@@ -1457,11 +1455,13 @@ class Outage {
   /** @type {(index: number, watch: Watch) => Promise<void>} */
   async #probe(index, watch) {
     const { signal } = this.probes
-    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? tryTimeout : probeTimeout, signal)
+    const laterTimeout = watch.isSilent ? roundTime - performance.now() % roundTime : tryTimeout
+    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? laterTimeout : probeTimeout, signal)
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    sleep(watch.isDown ? roundTime - performance.now() % roundTime : watchPause, true).then(() => {
+    const isRefused = watch.isDown && !timedOut // Calls still try such a node, so it needs fewer probes.
+    sleep(isRefused ? checkPause : watchPause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
@@ -4861,14 +4861,6 @@ class Client {
         if (options.signal) socket.unref()
         if (socket.connecting) socket.once('connect', () => { unsent = false })
         else unsent = false
-        if (!isProbe || !options.signal) return
-        // In spite of unref, a socket keeps the process alive while it connects. A slow name server does not count.
-        const limitConnect = () => setTimeout(async () => {
-          await scheduler.yield() // as in abandon
-          if (unsent) abandon()
-        }, probeTimeout).unref()
-        if (isIP(options.host)) limitConnect()
-        else socket.once('lookup', limitConnect)
       })
       request.end(body)
     })
@@ -8066,4 +8058,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.078409bca56994b6')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.273ed53a67246c2d')] ??= module.exports

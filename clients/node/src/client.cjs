@@ -4,12 +4,11 @@
 const { randomUUID } = require('node:crypto')
 const http = require('node:http')
 const https = require('node:https')
-const { isIP } = require('node:net')
 const { scheduler } = require('node:timers/promises')
 const { accountOf, apiFields, checkKey, completion, errorOf, parseObject, tenantOf } = require('./api.cjs')
 const { pollersOf } = require('./background.cjs')
 const { Batches, minBatchedTimeout, readShare } = require('./batches.cjs')
-const { Binding, identityOf, probeTimeout, reservationOf, unknownCluster } = require('./binding.cjs')
+const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
 const { detached } = require('./detached.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
@@ -395,14 +394,6 @@ class Client {
         if (options.signal) socket.unref()
         if (socket.connecting) socket.once('connect', () => { unsent = false })
         else unsent = false
-        if (!isProbe || !options.signal) return
-        // In spite of unref, a socket keeps the process alive while it connects. A slow name server does not count.
-        const limitConnect = () => setTimeout(async () => {
-          await scheduler.yield() // as in abandon
-          if (unsent) abandon()
-        }, probeTimeout).unref()
-        if (isIP(options.host)) limitConnect()
-        else socket.once('lookup', limitConnect)
       })
       request.end(body)
     })

@@ -27,9 +27,8 @@ const { enclosingCalls } = require('./running.cjs')
  */
 
 const watchPause = 300
-// A probe keeps the process alive while it connects, which can take probeTimeout. So the later probes of all nodes start
-// together, and leave a gap for an exit.
-const roundTime = probeTimeout + watchPause
+// A probe keeps the process alive while it connects. So the probes of silent nodes end together, and leave a gap for an exit.
+const roundTime = tryTimeout + watchPause
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
@@ -129,11 +128,13 @@ class Outage {
   /** @type {(index: number, watch: Watch) => Promise<void>} */
   async #probe(index, watch) {
     const { signal } = this.probes
-    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? tryTimeout : probeTimeout, signal)
+    const laterTimeout = watch.isSilent ? roundTime - performance.now() % roundTime : tryTimeout
+    const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? laterTimeout : probeTimeout, signal)
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    sleep(watch.isDown ? roundTime - performance.now() % roundTime : watchPause, true).then(() => {
+    const isRefused = watch.isDown && !timedOut // Calls still try such a node, so it needs fewer probes.
+    sleep(isRefused ? checkPause : watchPause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })

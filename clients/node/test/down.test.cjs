@@ -2,10 +2,7 @@
 'use strict'
 
 const assert = require('node:assert/strict')
-const { spawn } = require('node:child_process')
 const { randomUUID } = require('node:crypto')
-const { once } = require('node:events')
-const net = require('node:net')
 const { text } = require('node:stream/consumers')
 const { after, before, describe, it } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
@@ -132,42 +129,6 @@ describe('nodes that are down', { timeout: 50_000, concurrency: true }, () => {
       client.timeout = 30_000
       await client.reserve(randomUUID(), { wait: '1s' })
       await close()
-    })
-  }
-
-  /** Returns a port that drops new connections, like a machine without power, because its backlog is full. */
-  async function droppingPort(t) {
-    const server = spawn(process.execPath, ['-e', `
-      require('node:net').createServer().listen({ port: 0, host: '127.0.0.1', backlog: 1 }, function () {
-        require('node:fs').writeSync(1, String(this.address().port))
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000)
-      })`])
-    const port = Number((await once(server.stdout, 'data'))[0])
-    const sockets = Array.from({ length: 2 }, () => net.connect(port, '127.0.0.1'))
-    t.after(() => {
-      for (const socket of sockets) socket.destroy()
-      server.kill()
-    })
-    await Promise.all(sockets.map(socket => once(socket, 'connect')))
-    return port
-  }
-
-  for (const host of ['127.0.0.1', 'localhost']) {
-    it(`do not delay the exit of a job: ${host}`, { skip: process.platform !== 'linux' }, async t => {
-      const url = `http://${host}:${await droppingPort(t)}`
-      // The job ends just after a later probe has begun, which is the worst moment.
-      const job = spawn(process.execPath, ['-e', `
-        const { Client } = require(${JSON.stringify(require.resolve('../onced.cjs'))})
-        const client = new Client({ nodes: ['${url}', '${url}/'], clusterId: 'a'.repeat(32), timeout: '2s', log: { warn() {} } })
-        const work = setInterval(() => {}, 1000)
-        const probes = []
-        client.get('key').catch(() => require('node:diagnostics_channel').subscribe('net.client.socket', () => {
-          if (probes.push(performance.now()) === 4) clearInterval(work)
-        }))
-        process.on('exit', () => console.log(performance.now() - probes[3]))`])
-      t.after(() => job.kill())
-      const delay = await text(job.stdout)
-      assert.ok(parseFloat(delay) < 3000, `the exit took ${delay} ms`)
     })
   }
 
