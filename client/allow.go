@@ -11,7 +11,7 @@ var _ onced.Guards = (*Client)(nil)
 
 // Allow implements onced.Guards. It needs the role operator.
 func (c *Client) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, &r)
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
 	if err != nil {
 		return onced.Record{}, err
 	}

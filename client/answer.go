@@ -26,7 +26,7 @@ func (c *Client) Questions(ctx context.Context, r onced.QuestionsRequest) (onced
 
 // Answer implements onced.Lookups.
 func (c *Client) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, &r)
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
 	if err != nil {
 		return onced.Record{}, err
 	}

@@ -19,10 +19,7 @@ import (
 // expired before the Client received the reservation, because the operation must not start then (spec §3.3).
 func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	original := r
-	id, err := c.prepare(&r.ID, nil)
-	if err == nil {
-		err = r.WithDefaults().Validate()
-	}
+	id, err := c.prepare(&r.ID, func() error { return r.WithDefaults().Validate() })
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
@@ -79,7 +76,7 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 
 // Complete implements onced.Keeper.
 func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, &r)
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -94,7 +91,7 @@ func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.R
 
 // Release implements onced.Keeper.
 func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
-	id, err := c.prepare(&r.ID, &r)
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
 	if err != nil {
 		return err
 	}
@@ -108,7 +105,7 @@ func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
 
 // Renew implements onced.Keeper.
 func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, &r)
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -121,7 +118,7 @@ func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record,
 
 // Resolve implements onced.Keeper.
 func (c *Client) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Record, error) {
-	id, err := c.prepare(&r.ID, &r)
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -251,8 +248,8 @@ func (c *Client) doRecord(ctx context.Context, q *request) (onced.Record, error)
 
 // prepare validates a request before it is sent. It returns the ID with the Client's default tenant. The
 // tenant can remain empty, because the token determines it. In this case, prepare gives the request a
-// placeholder tenant that passes Validate. So r must point to the request that contains id, or be nil.
-func (c *Client) prepare(id *onced.ID, r interface{ Validate() error }) (onced.ID, error) {
+// placeholder tenant that passes validate.
+func (c *Client) prepare(id *onced.ID, validate func() error) (onced.ID, error) {
 	tenant, err := c.tenantOf(id.Tenant)
 	if err != nil {
 		return *id, err
@@ -268,10 +265,10 @@ func (c *Client) prepare(id *onced.ID, r interface{ Validate() error }) (onced.I
 	if id.Tenant == "" {
 		id.Tenant = "-"
 	}
-	if r == nil {
+	if validate == nil {
 		return result, nil
 	}
-	return result, r.Validate()
+	return result, validate()
 }
 
 func (c *Client) tenantOf(name string) (string, error) {
