@@ -145,6 +145,7 @@ func TestAbandonedExpireReachesItsLock(t *testing.T) {
 		want  int64
 	}{
 		{"its lock", []string{"PING"}, 300},
+		{"its lock with an earlier expiration", []string{"EXPIRE", "k", "30"}, 300},
 		{"a result", []string{"SET", "k", "result", "EX", "86400"}, 86400},
 		{"a result that looks like the lock", []string{"SET", "k", "running", "EX", "86400"}, 86400},
 		{"a result without an expiration", []string{"SET", "k", "result"}, -1},

@@ -86,22 +86,33 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 		c.server.Logger.Warn("ignoring any deletes of a Redis client that hung up during a pause")
 	}
 	c.muted = true // A client that has only half-closed the connection would read that its keys are deleted.
+	ofLocks := r
+	ofLocks.Writes = nil
 	for i, w := range r.Writes {
 		condition := safeguard(w)
 		setsEndlessValue := func(earlier onced.ValueWrite) bool { return earlier.Key == w.Key && setsForever(earlier) }
-		lock, isLocked := c.endlessLocks[w.Key]
-		// IfLater would refuse the first expiration of a value that the client has just set.
-		switch {
-		case condition != onced.IfLater:
-		case slices.ContainsFunc(r.Writes[:i], setsEndlessValue):
+		// A pipeline can set a value and then its first expiration, which IfLater would refuse.
+		if condition == onced.IfLater && slices.ContainsFunc(r.Writes[:i], setsEndlessValue) {
 			condition = onced.IfNeverExpires
-		case isLocked:
-			condition = onced.IfNeverExpires | onced.IfEqual
-			r.Writes[i].EqualKey = w.Key
-			r.Writes[i].EqualData = lock
 		}
 		r.Writes[i].If |= condition
+		// The same goes for the lock of an earlier batch. Another connection may have given that an expiration, so try both.
+		if lock, isLocked := c.endlessLocks[w.Key]; isLocked && condition == onced.IfLater {
+			w.If |= onced.IfNeverExpires | onced.IfEqual
+			w.EqualKey = w.Key
+			w.EqualData = lock
+			ofLocks.Writes = append(ofLocks.Writes, w)
+		}
 	}
+	results, err := c.repeat(r)
+	if err == nil && ofLocks.Writes != nil {
+		_, err = c.repeat(ofLocks)
+	}
+	return results, err
+}
+
+// repeat executes writes until they succeed or are refused, for up to abandonedTimeout.
+func (c *conn) repeat(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
 	ctx, cancel := context.WithTimeout(c.server.ctx, abandonedTimeout)
 	defer cancel()
 	for {
