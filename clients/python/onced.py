@@ -518,9 +518,12 @@ def _lacks(parts: Any) -> Any:
     """Yields a description of each row whose dump lacks fields, and whether a commit or a rollback has emptied it."""
     for part, kind, annotation in parts:
         if row := _attributes_of(part).get("_sa_instance_state"):
+            columns = set(row.mapper.column_attrs.keys())
+            expired = columns & row.expired_attributes
             # A flush also expires columns, such as one that an SQL expression has set, but never the primary key.
-            is_emptied = row.mapper.get_property_by_column(row.mapper.primary_key[0]).key in row.expired_attributes
-            lost = set(row.mapper.column_attrs.keys() if is_emptied else ())
+            lacks_key = row.mapper.get_property_by_column(row.mapper.primary_key[0]).key in expired
+            has_only_key = len(expired) >= max(len(columns) - 1, 2)  # as after the refresh of a relationship
+            lost = columns if lacks_key or has_only_key else set()
             # In a field whose type is a base model, pydantic dumps only the fields of the base.
             declared = (_dumped_fields(base) for base in kind.__mro__ if _mentions(annotation, base))
             dumped = next(filter(None, declared), _dumped_fields(kind) or lost)

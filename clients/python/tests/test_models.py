@@ -179,9 +179,9 @@ class Case(unittest.TestCase):
         orm.object_session(row).flush()
         return row
 
-    def partly_refreshed(self, kind=Payout):
+    def partly_refreshed(self, kind=Payout, name="id"):
         row = self.expired(kind)
-        orm.object_session(row).refresh(row, ["note"])
+        orm.object_session(row).refresh(row, [name])
         return row
 
     def rolled_back(self):
@@ -228,6 +228,9 @@ class Case(unittest.TestCase):
                 yield nest(create()), "amount"
         for kind in Computed, Wrapped, Overridden, Copying, Generated:
             yield self.expired(kind), "amount"
+            if kind is not Copying:  # It has only one other column, which an SQL expression could have set.
+                yield self.partly_refreshed(kind), "amount"
+        yield self.partly_refreshed(name="note"), "amount"
         yield Public(rows=[self.partly_refreshed(Generated)]), "amount"
         yield self.expired(Defaulted), "amount"
 
