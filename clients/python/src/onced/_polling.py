@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import logging
 import os
 import threading
 import time
@@ -176,7 +177,7 @@ class _Poller(_Polling, _Finder):
     kind, slots, max_pause = "lookup", 8, 30
 
     def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 encode: Callable[[Any, logging.Logger], dict[str, Any]] | None = None,
                  declined: Callable[[Any], Any] | None = None) -> None:
         super().__init__(client, function, encode, declined)
         self.callbacks = None if client._in_memory else _Callbacks()
