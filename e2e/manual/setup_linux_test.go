@@ -222,7 +222,9 @@ func TestSetupSurvives(t *testing.T) {
 	s.want("restore", "! onced status")
 	s.want("has no data", "! onced reconnect payments")
 
-	s.stop(1)
+	for machine := 1; machine <= 3; machine++ { // as in step 3 of the restore
+		s.stop(machine)
+	}
 	id := hexID.FindString(s.want("Created", "rm -r 1/var/lib/onced; onced restore --data-dir 1/var/lib/onced --node-id n1 today.backup"))
 	s.processes[1] = rig.StartProcess(t, []string{"ONCED_CLUSTER_ID=" + id}, "serve", "--config", s.dir+"/1/etc/onced/onced.yaml")
 	s.await("  ready", "onced status --ready --nodes https://10.0.0.1:8480")

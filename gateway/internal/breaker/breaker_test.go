@@ -144,6 +144,7 @@ func TestDelaysResumeAfterACallerHasLeft(t *testing.T) {
 			try(&b, "a").Abandon()
 			time.Sleep(after)
 			start := time.Now()
+			b.pace.queuedAt = start // The service is still overloaded.
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			b.Attempt("a", parseTarget("pay"), time.Minute, time.Second).Await(ctx, func() bool { return false })
