@@ -119,12 +119,8 @@ func (k *call) next() (index int, delay time.Duration) {
 		if k.client.Rounds > 0 && !k.r.unlimited && n.tries >= k.client.Rounds {
 			continue
 		}
-		if k.hurried {
-			w := k.client.downWatch(i)
-			isSilent := w != nil && w.silent.Load()
-			if n.tries > 0 || isSilent {
-				continue
-			}
+		if k.hurried && (n.tries > 0 || k.client.isSilent(i)) {
+			continue
 		}
 		// The node that has waited longest comes first. Otherwise, two silent nodes would take turns, and hide a third.
 		if index < 0 || n.notBefore.Before(k.nodes[index].notBefore) {

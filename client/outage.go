@@ -116,6 +116,11 @@ func (c *Client) downWatch(i int) *nodeWatch {
 	return nil
 }
 
+func (c *Client) isSilent(i int) bool {
+	w := c.downWatch(i)
+	return w != nil && w.silent.Load()
+}
+
 // responded records that node i has decided a call.
 func (c *Client) responded(i int) {
 	c.respondedAt[i].Store(time.Now().UnixNano())

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import enum
-import re
 import logging
+import re
 import time
 from collections.abc import Callable, Iterable, Mapping, Sized
 from dataclasses import dataclass
