@@ -183,7 +183,9 @@ func (k *call) failed(ctx context.Context, i int, f *failure, took time.Duration
 		k.client.switchFrom(i, f.problem)
 	}
 	k.failures++
-	if k.failures > 1 { // This may be more than the failure of one node.
+	// This may be more than the failure of one node. A node of another cluster is up, though, and behind a load balancer,
+	// a probe after each try could take all turns of the right cluster.
+	if k.failures > 1 && f.refusal == nil {
 		for j := range k.nodes {
 			k.client.watch(j)
 		}

@@ -4792,7 +4792,9 @@ class Client {
       }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
-      if (++failures > 1) this.#outage.watchAll() // This may be more than the failure of one node.
+      // This may be more than the failure of one node. A node of another cluster is up, though, and behind a load
+      // balancer, a probe after each try could take all turns of the right cluster.
+      if (++failures > 1 && !result.refusal) this.#outage.watchAll()
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#switchFrom(node.index)
         if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
@@ -8058,4 +8060,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.273ed53a67246c2d')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.aef6aba3770bea1b')] ??= module.exports

@@ -6639,7 +6639,9 @@ class Client:
             problems[index] = f"{node.url}: {error.detail}"
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
-            if attempt > 0:  # This may be more than the failure of one node.
+            # This may be more than the failure of one node. A node of another cluster is up, though, and behind a load
+            # balancer, a probe after each try could take all turns of the right cluster.
+            if attempt > 0 and not isinstance(error, _OtherCluster):
                 _watch_nodes(binding, self.nodes)
             if self._current == index and count > 1:
                 self._switch_from(index)

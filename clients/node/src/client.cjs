@@ -325,7 +325,9 @@ class Client {
       }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
-      if (++failures > 1) this.#outage.watchAll() // This may be more than the failure of one node.
+      // This may be more than the failure of one node. A node of another cluster is up, though, and behind a load
+      // balancer, a probe after each try could take all turns of the right cluster.
+      if (++failures > 1 && !result.refusal) this.#outage.watchAll()
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#switchFrom(node.index)
         if (!background && !refused && this.#current !== node.index) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)

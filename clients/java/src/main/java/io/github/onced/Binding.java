@@ -65,8 +65,9 @@ final class Binding {
             nextSurvey = Deadline.after(Duration.ofSeconds(5));
             follow(current);
         }
-        return Reply.failed("the node is in cluster " + reply.cluster() + ", but this client uses " + current
-                + "; if this persists, correct the nodes or the cluster ID, and restart", reply.hadNoEffect());
+        String detail = "the node is in cluster " + reply.cluster() + ", but this client uses " + current
+                + "; if this persists, correct the nodes or the cluster ID, and restart";
+        return new Reply(0, Json.object(), reply.cluster(), 0, detail, reply.hadNoEffect());
     }
 
     /** Makes a call that every node refuses. The node names its cluster, and closes the connection. */

@@ -84,7 +84,7 @@ final class Cluster {
         boolean hurried = action.equals("reserve") && !Operation.NESTED.get() && outage.hasLasted(limit);
         try {
             for (int tries = 0; tries == 0 || !deadline.hasPassed(); tries++) {
-                if (hurried || tries > 1) { // This may be more than the failure of one node.
+                if (hurried) {
                     outage.watchAll();
                 }
                 if (hurried && tries == nodes.size()) {
@@ -116,6 +116,11 @@ final class Cluster {
                     if (nodes.size() == 1) { // The other nodes behind a load balancer need no pause.
                         continue;
                     }
+                }
+                // This may be more than the failure of one node. A node that names its cluster is up, though, and
+                // behind a load balancer, a probe after each try could take all turns of the right cluster.
+                if (tries > 0 && reply.cluster().isEmpty()) {
+                    outage.watchAll();
                 }
                 unsure.compareAndSet(false, !reply.hadNoEffect());
                 preferred.compareAndSet(index, (index + 1) % nodes.size());
