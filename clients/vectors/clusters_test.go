@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +35,7 @@ type addresses struct {
 	nodes    [][]backend
 	turns    map[int]int
 	accepted []string // the clusters that have accepted a call
+	probes   atomic.Int32
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -55,6 +57,9 @@ func (a *addresses) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (a *addresses) serve(b backend, h http.Header, r *http.Request) (status int, body string) {
 	id, named, isCall := a.file.IDs[b.Cluster], r.Header.Get("Onced-Cluster"), r.Method == http.MethodPost
+	if !isCall {
+		a.probes.Add(1)
+	}
 	if !isCall && (b.Kind == "mute" || b.Kind == "keys") {
 		return http.StatusNotFound, ""
 	}
@@ -91,8 +96,9 @@ func TestClusters(t *testing.T) {
 		Name      string
 		ClusterID string `json:"cluster_id"`
 		Steps     []struct {
-			Nodes   [][]backend
-			Cluster string
+			Nodes    [][]backend
+			Cluster  string
+			NoProbes bool `json:"no_probes"`
 		}
 	}) {
 		testenv.InVirtualTime(t, func(t *testing.T) {
@@ -117,6 +123,9 @@ func TestClusters(t *testing.T) {
 				}
 				if !slices.Equal(got, want) || onced.CodeOf(err) != code {
 					t.Fatalf("step %d: accepted by %q with the error %v, want %s", i+1, got, err, cmp.Or(step.Cluster, "none"))
+				}
+				if probes := a.probes.Swap(0); step.NoProbes && probes > 0 {
+					t.Errorf("step %d: %d probes", i+1, probes)
 				}
 				if err == nil && k.ClusterID() != file.IDs[step.Cluster] {
 					t.Errorf("step %d: ClusterID returns %q", i+1, k.ClusterID())

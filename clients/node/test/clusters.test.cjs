@@ -32,9 +32,10 @@ function serve({ cluster, members, kind }, req, accepted) {
 describe('vectors: clusters', { concurrency: 20 }, () => {
   for (const { name, cluster_id: pin, steps } of cases) {
     test(name, async t => {
-      let nodes, turns, accepted
+      let nodes, turns, accepted, probes
       const servers = await Promise.all(steps[0].nodes.map((_, i) => listen((req, res) => {
         if (nodes[i].length === 0) return req.socket.destroy()
+        if (req.method === 'GET') probes++
         const [status, headers, body] = serve(nodes[i][turns[i]++ % nodes[i].length], req, accepted)
         res.writeHead(status, headers).end(JSON.stringify(body))
       })))
@@ -45,11 +46,12 @@ describe('vectors: clusters', { concurrency: 20 }, () => {
         await Promise.all(servers.map(server => server.close()))
       })
       for (const [i, step] of steps.entries()) {
-        [nodes, turns, accepted] = [step.nodes, step.nodes.map(() => 0), []]
+        [nodes, turns, accepted, probes] = [step.nodes, step.nodes.map(() => 0), [], 0]
         const endsItself = step.cluster || i === 0 && nodes.flat().length > 0
         client.timeout = endsItself ? 60_000 : 3000
         const { code } = await client.reserve(`k${i}`).catch(error => error)
         assert.deepEqual([accepted, code], step.cluster ? [[step.cluster], undefined] : [[], 'unavailable'])
+        if (step.no_probes) assert.equal(probes, 0)
         if (step.cluster) assert.equal(client.clusterId, ids[step.cluster])
       }
     })

@@ -31,6 +31,7 @@ class Address(BaseHTTPRequestHandler):
         backend = next(self.server.backends, None)
         if backend is None:
             return
+        self.server.probed |= self.command == "GET"
         status, headers, body = self.serve(backend, self.server.file)
         self.send_response(status)
         for name, value in headers.items():
@@ -74,11 +75,14 @@ def run_case(file, case):
             accepted, code = [], None
             for server, backends in zip(servers, step["nodes"]):
                 server.file, server.accepted, server.backends = file, accepted, itertools.cycle(backends)
+                server.probed = False
             ends_itself = step["cluster"] or (i == 0 and any(step["nodes"]))
             try:
                 client.reserve(f"k{i}", owner="o", timeout=60 if ends_itself else 3)
             except onced.OncedError as error:
                 code = error.code
+            if step.get("no_probes") and any(server.probed for server in servers):
+                code = "probed"
             results.append((accepted, code))
         return results
 

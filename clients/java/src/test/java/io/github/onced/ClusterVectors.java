@@ -1,6 +1,7 @@
 package io.github.onced;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -42,6 +43,7 @@ final class ClusterVectors {
         private JsonNode addresses; // null after the last step
         private final AtomicInteger triesLeft = new AtomicInteger();
         private volatile Thread caller;
+        private volatile boolean probed;
 
         void run(JsonNode vector) throws Exception {
             try (VectorNodes nodes = new VectorNodes(vector.at("/steps/0/nodes").size(), this::serve);
@@ -53,9 +55,11 @@ final class ClusterVectors {
                         become(step.get("nodes"));
                         String cluster = step.get("cluster").textValue();
                         int tries = cluster == null ? nodes.urls.size() + MORE_TRIES : Integer.MAX_VALUE;
+                        tries += step.has("no_probes") ? MORE_TRIES : 0; // A probe would need time to arrive.
                         String outcome = call(onced, tries);
                         assertEquals(cluster == null ? Set.of() : Set.of(cluster), accepted, step.toString());
                         assertEquals(cluster == null ? "unavailable" : "done", outcome, step.toString());
+                        assertFalse(probed && step.has("no_probes"), step.toString());
                     }
                 } finally {
                     become(null);
@@ -82,6 +86,7 @@ final class ClusterVectors {
             addresses = next;
             turns.clear();
             accepted.clear();
+            probed = false;
         }
 
         private synchronized void serve(int address, String call, JsonNode body, HttpExchange exchange)
@@ -98,6 +103,7 @@ final class ClusterVectors {
                 caller.interrupt();
             }
             String named = exchange.getRequestHeaders().getFirst("Onced-Cluster");
+            probed |= "unknown".equals(named);
             if (addresses != null && !addresses.get(address).isEmpty()) {
                 JsonNode nodes = addresses.get(address);
                 int turn = turns.merge(address, 1, Integer::sum) - 1;
