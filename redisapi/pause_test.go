@@ -141,14 +141,19 @@ func TestAbandonedLockStillExpires(t *testing.T) {
 func TestAbandonedExpireReachesItsLock(t *testing.T) {
 	for _, c := range []struct {
 		name  string
+		then  string   // the rest of the abandoned pipeline
 		retry []string // what another client does during the pause
 		want  int64
 	}{
-		{"its lock", []string{"PING"}, 300},
-		{"its lock with an earlier expiration", []string{"EXPIRE", "k", "30"}, 300},
-		{"a result", []string{"SET", "k", "result", "EX", "86400"}, 86400},
-		{"a result that looks like the lock", []string{"SET", "k", "running", "EX", "86400"}, 86400},
-		{"a result without an expiration", []string{"SET", "k", "result"}, -1},
+		{"its lock", "", []string{"PING"}, 300},
+		{"its lock with an earlier expiration", "", []string{"EXPIRE", "k", "30"}, 300},
+		{"a result", "", []string{"SET", "k", "result", "EX", "86400"}, 86400},
+		{"a result that looks like the lock", "", []string{"SET", "k", "running", "EX", "86400"}, 86400},
+		{"a result without an expiration", "", []string{"SET", "k", "result"}, -1},
+		{"before a longer expiration", "EXPIRE k 86400\r\n", []string{"PING"}, 86400},
+		{"before PERSIST", "PERSIST k\r\n", []string{"PING"}, -1},
+		{"before the same value", "SET k running\r\n", []string{"PING"}, -1},
+		{"before a refused lock", "SET a running NX\r\n", []string{"PING"}, 300},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var frozen sync.Mutex
@@ -158,12 +163,13 @@ func TestAbandonedExpireReachesItsLock(t *testing.T) {
 				return true
 			})
 			b.other.expect(":1\n", "DEL", "k")
+			b.server.Values = overloadedValues{b.server.Values}
 			served := make(chan struct{})
 			go func() { b.serve(); close(served) }()
 			b.expect(":1\n", "SETNX", "k", "running")
 			b.expect(":1\n", "SETNX", "of another request", "running")
 			frozen.Lock()
-			b.send("EXPIRE k 300\r\n")
+			b.send("EXPIRE k 300\r\n" + c.then)
 			b.hangUp(b.Close)
 			b.other.do(c.retry...)
 			frozen.Unlock()

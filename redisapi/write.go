@@ -104,11 +104,10 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 			ofLocks.Writes = append(ofLocks.Writes, w)
 		}
 	}
-	results, err := c.repeat(r)
-	if err == nil && ofLocks.Writes != nil {
-		_, err = c.repeat(ofLocks)
+	if ofLocks.Writes != nil { // These come first, so that they cannot override a later command.
+		_, _ = c.repeat(ofLocks) // The other writes can be results, so they are tried even after an error.
 	}
-	return results, err
+	return c.repeat(r)
 }
 
 // repeat executes writes until they succeed or are refused, for up to abandonedTimeout.
