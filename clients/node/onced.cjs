@@ -1354,8 +1354,9 @@ async function noteError(call, owner) {
  */
 
 const watchPause = 300
-// A probe keeps the process alive while it connects. So the probes of silent nodes end together, and leave a gap for an exit.
+// A probe keeps the process alive while it connects. So slow probes keep to common rounds, which leave a gap for an exit.
 const roundTime = tryTimeout + watchPause
+const restOfRound = () => roundTime - performance.now() % roundTime
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
@@ -1455,13 +1456,18 @@ class Outage {
   /** @type {(index: number, watch: Watch) => Promise<void>} */
   async #probe(index, watch) {
     const { signal } = this.probes
-    const laterTimeout = watch.isSilent ? roundTime - performance.now() % roundTime : tryTimeout
+    const sent = performance.now()
+    const laterTimeout = watch.isSilent ? restOfRound() : tryTimeout
     const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? laterTimeout : probeTimeout, signal)
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    const isRefused = watch.isDown && !timedOut // Calls still try such a node, so it needs fewer probes.
-    sleep(isRefused ? checkPause : watchPause, true).then(() => {
+    let pause = watchPause
+    if (watch.isDown && !timedOut) { // Calls still try such a node, so it needs fewer probes.
+      const wasSlow = performance.now() - sent > watchPause // as with a machine in the same network that is off
+      pause = wasSlow ? restOfRound() + watchPause : checkPause
+    }
+    sleep(pause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
@@ -8060,4 +8066,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.aef6aba3770bea1b')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.b0d0ef3ce607f765')] ??= module.exports

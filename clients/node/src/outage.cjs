@@ -27,8 +27,9 @@ const { enclosingCalls } = require('./running.cjs')
  */
 
 const watchPause = 300
-// A probe keeps the process alive while it connects. So the probes of silent nodes end together, and leave a gap for an exit.
+// A probe keeps the process alive while it connects. So slow probes keep to common rounds, which leave a gap for an exit.
 const roundTime = tryTimeout + watchPause
+const restOfRound = () => roundTime - performance.now() % roundTime
 const watchTime = 600_000 // after which a watch ends if nobody has needed it
 const checkPause = 1000 // between the probes for a try that waits
 // This is the time for a restart. Without it, a job with a short timeout would lose all its calls in that time.
@@ -128,13 +129,18 @@ class Outage {
   /** @type {(index: number, watch: Watch) => Promise<void>} */
   async #probe(index, watch) {
     const { signal } = this.probes
-    const laterTimeout = watch.isSilent ? roundTime - performance.now() % roundTime : tryTimeout
+    const sent = performance.now()
+    const laterTimeout = watch.isSilent ? restOfRound() : tryTimeout
     const { identity, isMute, timedOut } = await this.binding.probe(index, watch.isDown ? laterTimeout : probeTimeout, signal)
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    const isRefused = watch.isDown && !timedOut // Calls still try such a node, so it needs fewer probes.
-    sleep(isRefused ? checkPause : watchPause, true).then(() => {
+    let pause = watchPause
+    if (watch.isDown && !timedOut) { // Calls still try such a node, so it needs fewer probes.
+      const wasSlow = performance.now() - sent > watchPause // as with a machine in the same network that is off
+      pause = wasSlow ? restOfRound() + watchPause : checkPause
+    }
+    sleep(pause, true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
