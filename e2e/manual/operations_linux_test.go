@@ -196,9 +196,9 @@ func (g *guide) distrustTable() {
 }
 
 func (g *guide) restore() {
-	g.run(1, "onced backup /backups", "")
+	g.run(1, "onced backup onced-", "")
 	g.loseDisks(1, 2, 3)
-	g.clusterID = hexID.FindString(g.run(1, "onced restore --data-dir /var/lib/onced --node-id n1 /backups", "Created"))
+	g.clusterID = hexID.FindString(g.run(1, "onced restore --data-dir /var/lib/onced --node-id n1 onced-", "Created"))
 	g.rebuildFrom(1)
 }
 
@@ -307,7 +307,7 @@ func (g *guide) on(machine int, text string) string {
 	}
 	own := fmt.Sprint(g.dir, "/n", machine)
 	return strings.NewReplacer("10.0.0.", g.network, "0.0.0.0", fmt.Sprint(g.network, machine),
-		"/etc/onced/onced.yaml", own+".yaml", "/var/lib/onced", own, "/etc/onced", g.dir, " /backups", " "+g.dir).Replace(text)
+		"/etc/onced/onced.yaml", own+".yaml", "/var/lib/onced", own, "/etc/onced", g.dir).Replace(text)
 }
 
 func (g *guide) write(machine int, path, content string) {
