@@ -82,8 +82,8 @@ type ginContext struct {
 }
 
 // skipGinHandlers leaves the context of w as its method Next would, without running a handler. It reports whether it has
-// done so. It writes only if the context's running handler is the adapter. To find that out, it already reads through
-// ginContext, so a version of Gin with another layout can make it crash. The tests in e2e/routers would show that.
+// done so. The context changes only if its running handler is the adapter. That check reads through ginContext, so a
+// version of Gin with another layout can crash the program. The tests in e2e/routers would show that.
 func skipGinHandlers(w reflect.Value) bool {
 	switch w.Kind() {
 	case reflect.Struct: // Other middleware has wrapped the writer.

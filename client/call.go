@@ -183,8 +183,8 @@ func (k *call) failed(ctx context.Context, i int, f *failure, took time.Duration
 		k.client.switchFrom(i, f.problem)
 	}
 	k.failures++
-	// This may be more than the failure of one node. A node of another cluster is up, though, and behind a load balancer,
-	// a probe after each try could take all turns of the right cluster.
+	// Several nodes may be down. A node that refuses the cluster's ID is up, so it needs no probe.
+	// Behind a load balancer, probes could use up the turns of the right cluster.
 	if k.failures > 1 && f.refusal == nil {
 		for j := range k.nodes {
 			k.client.watch(j)

@@ -4798,8 +4798,8 @@ class Client {
       }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
-      // This may be more than the failure of one node. A node of another cluster is up, though, and behind a load
-      // balancer, a probe after each try could take all turns of the right cluster.
+      // Several nodes may be down. A node that refuses the cluster's ID is up, so it needs no probe.
+      // Behind a load balancer, probes could use up the turns of the right cluster.
       if (++failures > 1 && !result.refusal) this.#outage.watchAll()
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#switchFrom(node.index)
@@ -8066,4 +8066,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.b0d0ef3ce607f765')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.d7eb495f7b941740')] ??= module.exports

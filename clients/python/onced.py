@@ -6639,8 +6639,8 @@ class Client:
             problems[index] = f"{node.url}: {error.detail}"
             if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
-            # This may be more than the failure of one node. A node of another cluster is up, though, and behind a load
-            # balancer, a probe after each try could take all turns of the right cluster.
+            # Several nodes may be down. A node that refuses the cluster's ID is up, so it needs no probe.
+            # Behind a load balancer, probes could use up the turns of the right cluster.
             if attempt > 0 and not isinstance(error, _OtherCluster):
                 _watch_nodes(binding, self.nodes)
             if self._current == index and count > 1:

@@ -325,8 +325,8 @@ class Client {
       }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
-      // This may be more than the failure of one node. A node of another cluster is up, though, and behind a load
-      // balancer, a probe after each try could take all turns of the right cluster.
+      // Several nodes may be down. A node that refuses the cluster's ID is up, so it needs no probe.
+      // Behind a load balancer, probes could use up the turns of the right cluster.
       if (++failures > 1 && !result.refusal) this.#outage.watchAll()
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#switchFrom(node.index)

@@ -117,8 +117,8 @@ final class Cluster {
                         continue;
                     }
                 }
-                // This may be more than the failure of one node. A node that names its cluster is up, though, and
-                // behind a load balancer, a probe after each try could take all turns of the right cluster.
+                // Several nodes may be down. A node that names its cluster is up, so it needs no probe.
+                // Behind a load balancer, probes could use up the turns of the right cluster.
                 if (tries > 0 && reply.cluster().isEmpty()) {
                     outage.watchAll();
                 }
