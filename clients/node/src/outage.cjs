@@ -50,6 +50,13 @@ const isBusy = (status, problem) => status === 409 && problem?.retry === 'same_k
 const turnedAway = (problem, uncertain) =>
   Object.assign(new OncedError('unavailable', problem.detail, problem), { uncertain, fromNode: true, refused: problem.refused })
 
+/** @type {(watch: Watch, took: number) => number} */
+function pauseAfterProbe(watch, took) {
+  if (!watch.isDown || watch.isSilent) return watchPause
+  if (took > watchPause) return restOfRound() + watchPause // as with a machine in the same network that is off
+  return checkPause // Calls still try a node that refuses connections, so it needs fewer probes.
+}
+
 class Outage {
   /** @type {Watch[]} by the index of the node */
   #watches = []
@@ -135,12 +142,7 @@ class Outage {
     const isNeeded = performance.now() < watch.neededAt + watchTime && !signal.aborted
     watch.isDown = !identity && !isMute && isNeeded && !watch.hasResponded
     watch.isSilent = timedOut
-    let pause = watchPause
-    if (watch.isDown && !timedOut) { // Calls still try such a node, so it needs fewer probes.
-      const wasSlow = performance.now() - sent > watchPause // as with a machine in the same network that is off
-      pause = wasSlow ? restOfRound() + watchPause : checkPause
-    }
-    sleep(pause, true).then(() => {
+    sleep(pauseAfterProbe(watch, performance.now() - sent), true).then(() => {
       if (watch.isDown) this.#probe(index, watch)
       else delete this.#watches[index]
     })
