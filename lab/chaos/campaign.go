@@ -195,8 +195,12 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 			time.Sleep(lateReserveDelay)
 		}
 		add(check.Outcomes, c.waitSettled(ctx, users.Prefix+"-order"))
-		users.RepeatOrders()
-		if users.Guards {
+		// In an incident, the cluster can refuse new keys, so each of thousands of orders would wait until its time limit.
+		incident := c.cluster.CheckNoIncident(ctx)
+		if add(check.Tables, incident); incident == nil {
+			users.RepeatOrders()
+		}
+		if incident == nil && users.Guards {
 			users.PayAgain()
 			found = append(found, check.Ledger(h, c.cluster.Shop().Ledger())...)
 		}
