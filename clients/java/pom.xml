@@ -15,7 +15,7 @@
 
   <properties>
     <!-- A release sets its version with -Drevision=VERSION. -->
-    <revision>1.3.0</revision>
+    <revision>1.4.0-SNAPSHOT</revision>
     <jackson.version>2.21.9</jackson.version>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>

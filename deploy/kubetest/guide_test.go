@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	release   = "8378099" // 1.2.0
+	release   = "faf502fd" // 1.3.0
 	settings  = "nodes/onced.yaml"
 	clusterID = `cluster ([0-9a-f]{32})`
 

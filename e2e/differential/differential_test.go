@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	release      = "8378099" // 1.2.0
+	release      = "faf502fd" // 1.3.0
 	releaseLevel = 12
 	releaseField = 23 // the highest field number of its command.Command
 

@@ -124,9 +124,6 @@ func (n *node) noteResult(c *command.Command, r fsm.Result) {
 	switch id := (onced.ID{Key: "k"}); {
 	case c.GetReserve() != nil || c.GetAsk() != nil:
 		granted, err := fsm.ReserveResult(id, r)
-		if q := granted.Question; q != nil && q.Order {
-			q.Request = "" // Release 1.2.0 shows the key of another account there.
-		}
 		n.note("ReserveResult", all(granted, err))
 	case c.GetImport() != nil:
 		n.note("ImportResult", all(fsm.ImportResult(r)))

@@ -104,6 +104,12 @@ func payments(r release) []payment {
 		login := "Authorization: Bearer " + signed("\"sub\":\"ann\U0001fae9\"")
 		all = append(all, pay("jwt-recent-emoji", charge("jwt").with(login)))
 	}
+	if r.since(withSetup) { // The tenants of these accounts differ only in their hashes.
+		for _, account := range []string{"محمد", "أحمد"} {
+			login := "Authorization: Bearer " + signed(`"sub":"`+account+`"`)
+			all = append(all, pay("non-latin-account", charge("jwt").with(login)))
+		}
+	}
 	return append(all, laterPayments()...)
 }
 

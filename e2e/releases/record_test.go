@@ -33,6 +33,9 @@ func TestRecord(t *testing.T) {
 	if !slices.Contains(released, r) {
 		t.Fatalf("add %s to the variable released first", r)
 	}
+	if r.since(withSetup) {
+		recordSetup(t, r)
+	}
 	p, dir := r.build(t, r.source(t), clockAhead(t)...), t.TempDir()
 	kinds := []string{"stopped", "killed", "snapshot", "restored", "cluster", "backup"}
 	if r == first {

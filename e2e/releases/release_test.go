@@ -21,7 +21,7 @@ import (
 type release string
 
 // released lists all releases, oldest first. Each one has a recording in testdata.
-var released = []release{first, "fafb2f4", level8, level10, level11, level12}
+var released = []release{first, "fafb2f4", level8, level10, level11, level12, withSetup}
 
 // first is the release whose data directories need onced migrate. It has no Redis port, decisions, import, or export.
 const first release = "1021528"
@@ -37,6 +37,9 @@ const level11 release = "5ac0696"
 
 // level12 is the first release with gaps that an operator starts, default tenants in the cluster, and late responses.
 const level12 release = "8378099"
+
+// withSetup is the first release that writes setup folders.
+const withSetup release = "faf502fd"
 
 // since reports whether the release is the other one, or a later one.
 func (r release) since(other release) bool {

@@ -74,7 +74,9 @@ func (s *site) read(name string) string {
 // config returns the path of a configuration file in which the site's directory and addresses are filled in.
 func (s *site) config(name string) string {
 	path := filepath.Join(s.TempDir(), name+".yaml")
-	write(s.T, path, strings.NewReplacer("$DIR", s.dir, "$SERVICE", s.service.addr, "$REDIS", s.redis).Replace(s.read(name+".yaml")))
+	text := strings.NewReplacer("$DIR", s.dir, "$SERVICE", s.service.addr, "$REDIS", s.redis).Replace(s.read(name + ".yaml"))
+	text = strings.Replace(text, "tenant: jwt:sub\n", "tenant: jwt:sub\n  jwt_audience: ''\n", 1) // the upgrade step of 1.4.0
+	write(s.T, path, text)
 	return path
 }
 

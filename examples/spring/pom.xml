@@ -15,7 +15,7 @@
 
   <properties>
     <java.version>17</java.version>
-    <onced.version>1.3.0</onced.version>
+    <onced.version>1.4.0-SNAPSHOT</onced.version>
   </properties>
 
   <dependencies>

@@ -5,7 +5,7 @@ import "strings"
 
 // Current is the version of this code. Between releases, it is the next version with the suffix -dev. The clients' packages
 // repeat it, and TestVersionsAgree compares them.
-const Current = "v1.3.0"
+const Current = "v1.4.0-dev"
 
 // unnamed lists the releases whose code does not contain their version, by the highest feature level that they support.
 // It lacks 0.1.0, whose nodes report neither a version nor a level.

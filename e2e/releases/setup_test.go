@@ -1,0 +1,103 @@
+//go:build e2e && linux
+
+package releases
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/lab/testenv"
+)
+
+// rootMark stands for the machine's root directory in a recorded setup.
+const rootMark = "/ROOT"
+
+// recordedUpstream is the address of the service in a recorded setup.
+const recordedUpstream = "127.0.0.1:3000"
+
+func (r release) setupArchive() string {
+	return filepath.Join("testdata", "setup", string(r)+".tar.zst")
+}
+
+// setupHost returns the address of the machine in the release's setup.
+func (r release) setupHost() string { return fmt.Sprintf("127.83.%d.100", slices.Index(released, r)) }
+
+// recordSetup saves the setup folder of a cluster with one node, and the machine on which its folders are installed.
+func recordSetup(t *testing.T, r release) {
+	s := &site{T: t, programs: r.build(t, r.source(t)), dir: t.TempDir()}
+	write(t, s.path("routes.yaml"), "gateway:\n  upstream: http://"+recordedUpstream+"\n  account: authorization\n  routes:\n    - match: POST /charge\n")
+	s.setUp("init", "--root", s.dir, "--service", "payments", "--encrypt", r.setupHost())
+	s.setUp("connect", "payments", "--config", s.path("routes.yaml"), r.setupHost())
+	s.install()
+	s.replaceInFiles(s.dir, rootMark)
+	must(t, os.MkdirAll(filepath.Dir(r.setupArchive()), 0o755))
+	pack(t, s.dir, r.setupArchive())
+}
+
+// TestSetupFolders uses the recorded setup of each release with the current commands.
+func TestSetupFolders(t *testing.T) {
+	testenv.Processes(t)
+	for _, r := range released[slices.Index(released, withSetup):] {
+		t.Run(string(r), func(t *testing.T) {
+			host := r.setupHost()
+			s := newSite(t, current(t), unpack(t, r.setupArchive()), []string{host + ":8481"})
+			s.replaceInFiles(rootMark, s.dir)
+			secrets := s.secrets()
+			s.setUp("renew")
+			s.setUp("reconnect", "payments")
+			s.install()
+			if !slices.Equal(s.secrets(), secrets) {
+				t.Error("the commands have replaced a secret")
+			}
+
+			s.replaceInFiles(recordedUpstream, s.service.addr)
+			spawn(t, s.onced, "serve", "--config", s.path("etc/onced/onced.yaml"), "--http-addr", host+":8480", "--cluster-addr", host+":8481")
+			addr, health := freeAddr(t), freeAddr(t)
+			gateway := spawn(t, s.onced, "gateway", "--config", s.path("etc/onced/gateway.yaml"), "--gateway-addr", addr, "--http-addr", health)
+			awaitReady(t, gateway, health, "/readyz")
+			req := charge("").with("Authorization: Bearer sk_1", "Idempotency-Key: setup")
+			first, retry := s.sendTo(addr, req), s.sendTo(addr, req)
+			if first.Status != http.StatusCreated || !retry.replayed() || s.service.charges.Load() != 1 {
+				t.Errorf("got %s, and then %s, with %d charges", first, retry, s.service.charges.Load())
+			}
+		})
+	}
+}
+
+// setUp runs a command that works on the setup folder.
+func (s *site) setUp(args ...string) {
+	s.Helper()
+	s.command(append(args, "--setup", s.path("setup"))...)
+}
+
+func (s *site) install() {
+	s.Helper()
+	s.command("install", s.path("setup/n1"))
+	s.command("install", s.path("setup/payments"))
+}
+
+// secrets returns the installed secrets on which stored keys depend.
+func (s *site) secrets() (contents []string) {
+	for _, name := range []string{"secret", "encryption-keys", "gateway-secret", "gateway-token"} {
+		contents = append(contents, s.read("etc/onced/"+name))
+	}
+	return contents
+}
+
+// replaceInFiles replaces a text in all files of the site, except in its data directory.
+func (s *site) replaceInFiles(old, next string) {
+	must(s.T, fs.WalkDir(os.DirFS(s.dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || strings.HasPrefix(name, "var/") {
+			return err
+		}
+		content := bytes.ReplaceAll([]byte(s.read(name)), []byte(old), []byte(next))
+		return os.WriteFile(s.path(name), content, 0o600)
+	}))
+}
