@@ -267,7 +267,21 @@ func TestSetForwarded(t *testing.T) {
 			"X-Forwarded-For": {"198.51.100.7, 10.0.0.1", "10.0.0.2"}, "X-Forwarded-Host": {"pay.example"}, "X-Forwarded-Proto": {"https"},
 			"Forwarded": {`for=198.51.100.7;proto=https, for="_a\",b"`, "for=10.0.0.2"}}, want: http.Header{
 			"X-Forwarded-For": {"198.51.100.7, 10.0.0.1, 10.0.0.2, 192.0.2.1"}, "X-Forwarded-Host": {"pay.example"}, "X-Forwarded-Proto": {"https"},
-			"Forwarded": {`for=198.51.100.7;proto=https, for="_a\",b", for=10.0.0.2, for=192.0.2.1;host=inner;proto=http`}}},
+			"Forwarded": {`for=198.51.100.7;proto=https, for="_a\",b", for=10.0.0.2, for=192.0.2.1;proto=https`}}},
+		{name: "a proxy that ends TLS", peer: "192.0.2.1:99", host: "shop", sent: http.Header{
+			"X-Forwarded-For": {"198.51.100.7"}, "X-Forwarded-Proto": {"https"}}, want: http.Header{
+			"X-Forwarded-For": {"198.51.100.7, 192.0.2.1"}, "X-Forwarded-Host": {"shop"}, "X-Forwarded-Proto": {"https"}}},
+		{name: "a proxy with X-Forwarded-Ssl", peer: "192.0.2.1:99", host: "shop", sent: http.Header{"X-Forwarded-Ssl": {"on"}}, want: http.Header{
+			"X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Host": {"shop"}}},
+		{name: "a proxy with only Forwarded", peer: "192.0.2.1:99", host: "inner", sent: http.Header{
+			"Forwarded": {`for=198.51.100.7;Host="shop:8443";proto=https`}}, want: http.Header{
+			"X-Forwarded-For": {"192.0.2.1"},
+			"Forwarded":       {`for=198.51.100.7;Host="shop:8443";proto=https, for=192.0.2.1;host="shop:8443";proto=https`}}},
+		{name: "an address inside a host", peer: "192.0.2.1:99", host: "h", sent: http.Header{"Forwarded": {`host="h,for=10.0.0.1"`}}, want: http.Header{
+			"X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Proto": {"http"}, "Forwarded": {`host="h,for=10.0.0.1", for=192.0.2.1;host=h`}}},
+		{name: "a client's proxy in front of the gateway's TLS", peer: "192.0.2.1:99", host: "shop", secure: true, sent: http.Header{
+			"X-Forwarded-For": {"10.0.0.1"}}, want: http.Header{
+			"X-Forwarded-For": {"10.0.0.1, 192.0.2.1"}, "X-Forwarded-Host": {"shop"}, "X-Forwarded-Proto": {"https"}}},
 		{name: "an unclosed string", peer: "192.0.2.1:99", host: "h", sent: http.Header{"Forwarded": {`for="10.0.0.1`}}, want: http.Header{
 			"X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Host": {"h"}, "X-Forwarded-Proto": {"http"}, "Forwarded": {"for=192.0.2.1;host=h;proto=http"}}},
 		{name: "a host in quotes", peer: "192.0.2.1:99", host: `a"\b`, want: http.Header{
@@ -303,7 +317,7 @@ func TestForwardedHeaders(t *testing.T) {
 	for i, path := range []string{"/charge", "/other"} {
 		gw.send(post(path, "k", "x", "Forwarded: for=_hidden", "X-Forwarded-For: 10.0.0.9", "X-Forwarded-Proto: https",
 			"Connection: Forwarded, X-Forwarded-For, X-Forwarded-Proto, X-Forwarded-Host")).expect(t, 201, "")
-		for _, line := range []string{"Forwarded: for=_hidden, for=127.0.0.1;host=pay.example;proto=http", "X-Forwarded-For: 10.0.0.9, 127.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-Host: pay.example"} {
+		for _, line := range []string{"Forwarded: for=_hidden, for=127.0.0.1", "X-Forwarded-For: 10.0.0.9, 127.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-Host: pay.example"} {
 			if strings.Count(up.request(i+1), "\r\n"+line+"\r\n") != 1 {
 				t.Errorf("%s: the upstream did not receive one %q:\n%s", path, line, up.request(i+1))
 			}

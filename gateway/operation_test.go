@@ -33,7 +33,7 @@ func TestForwardAndReplay(t *testing.T) {
 	first := gw.read(c)
 	first.expect(t, 201, "").replayed(t, "false")
 	want := "POST /charge HTTP/1.1\r\nHost: pay.example\r\nContent-Length: 12\r\nContent-Type: application/json\r\n" +
-		"Forwarded: for=127.0.0.1;host=pay.example;proto=http\r\nIdempotency-Key: k1\r\nOnced-Attempt: 1\r\nOnced-Token: 1\r\nX-Account: acme\r\nX-Forwarded-For: 10.0.0.9, 127.0.0.1\r\n" +
+		"Idempotency-Key: k1\r\nOnced-Attempt: 1\r\nOnced-Token: 1\r\nX-Account: acme\r\nX-Forwarded-For: 10.0.0.9, 127.0.0.1\r\n" +
 		"X-Forwarded-Host: pay.example\r\nX-Forwarded-Proto: http\r\nX-Request-Id: r-1\r\n\r\n{\"amount\":5}"
 	if diff := cmp.Diff(want, up.request(1)); diff != "" {
 		t.Fatal(diff)
