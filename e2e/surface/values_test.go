@@ -134,7 +134,7 @@ func gatewayWith(t *testing.T, dir, upstream, path, value string) map[string]any
 	case value == "probe":
 		route["probe"] = "GET /charges?key={key}"
 	case strings.HasPrefix(value, "jwt:"):
-		gateway["jwt_secret_file"] = secret
+		gateway["jwt_secret_file"], gateway["jwt_audience"] = secret, "shop"
 	}
 	block := gateway
 	if rest, ok := strings.CutPrefix(path, "routes[]."); ok {

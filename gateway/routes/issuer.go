@@ -42,8 +42,9 @@ func parseIssuers(text string) ([]string, error) {
 // yaml.Node, because decoding a node would not reject unknown options.
 func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 	var block struct {
-		Issuer yamlNode            `yaml:"jwt_issuer"`
-		Others map[string]yamlNode `yaml:",inline"`
+		Issuer   yamlNode            `yaml:"jwt_issuer"`
+		Audience *string             `yaml:"jwt_audience"`
+		Others   map[string]yamlNode `yaml:",inline"`
 	}
 	_ = unmarshal(&block) // The second call reports the errors.
 	if node := block.Issuer.node; node != nil && node.Kind == yaml.SequenceNode {
@@ -55,7 +56,16 @@ func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 		defer func() { *node = written }()
 		node.Kind, node.Tag, node.Value, node.Content = yaml.ScalarNode, "!!str", strings.Join(list, "\n")+"\n", nil
 	}
-	return c.unmarshalOptions(unmarshal)
+	if err := c.unmarshalOptions(unmarshal); err != nil {
+		return err
+	}
+	if strings.HasPrefix(c.Tenant, "jwt:") && block.Audience == nil { // Only the file tells a missing option from "".
+		var names yamlBlock
+		_ = unmarshal(&names) // It has succeeded above.
+		return errorAt(max(names.line("account"), names.line("tenant")), "account: %s requires jwt_audience, or a token for another application would get stored responses; "+
+			`set it to the aud of your tokens, or to "" if the issuer serves only this service`, c.Tenant)
+	}
+	return nil
 }
 
 // yamlNode refers to a node of the document that is being decoded.

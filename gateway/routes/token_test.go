@@ -310,9 +310,32 @@ func TestInvalidTokenOptions(t *testing.T) {
 		"tenant: 'jwt:sub', probe_headers: {Authorization: Bearer x}, jwt_keys: " + cert:                                  "",
 		"tenant: 'jwt:sub', probe_headers: {Idempotency-Key: x}, jwt_keys: " + writeFile(t, publicPEM(t, s.key.Public())): "lookup_headers",
 	} {
+		if strings.Contains(options, "'jwt:") && !strings.Contains(options, "jwt_audience") {
+			options += ", jwt_audience: pay"
+		}
 		err := validate(options + ", upstream: http://h")
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got error %v, want %q", options, err, want)
+		}
+	}
+}
+
+func TestAudienceIsRequired(t *testing.T) {
+	keys := "\n  upstream: http://h\n  jwt_keys: " + writeSet(t, newSigner(t, jose.ES256, "a").jwk())
+	for options, want := range map[string]string{
+		"account: jwt:sub":                     "line 2: account: jwt:sub requires jwt_audience",
+		"tenant: jwt:sub":                      "line 2: account: jwt:sub requires jwt_audience",
+		"<<: {account: 'jwt:sub'}":             "line 2: account: jwt:sub requires jwt_audience",
+		"account: jwt:sub\n  jwt_audience:":    "requires jwt_audience",
+		"account: jwt:sub\n  jwt_audience: ''": "<nil>",
+		"account: jwt:sub\n  jwt_audience: 7":  "<nil>",
+	} {
+		c, err := decode("gateway:\n  " + options + keys)
+		if err == nil {
+			err = c.Validate()
+		}
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got the error %v, want %q", options, err, want)
 		}
 	}
 }

@@ -404,7 +404,7 @@ func TestInstallRefusesMistakes(t *testing.T) {
 	m.refuses("install ROOT/setup/n1", "bakup_dir")
 	m.write("setup/n1/tokens", "")
 	m.refuses("install ROOT/setup/n1", "tokens is empty")
-	m.edit("setup/payments/gateway.yaml", "account: authorization", "account: jwt:sub\n  jwt_secret_file: "+m.root+"/etc/onced/jwt")
+	m.edit("setup/payments/gateway.yaml", "account: authorization", "account: jwt:sub\n  jwt_audience: shop\n  jwt_secret_file: "+m.root+"/etc/onced/jwt")
 	m.refuses("install ROOT/setup/payments", "jwt_secret_file")
 	m.write("setup/payments/jwt", strings.Repeat("0123456789abcdef", 4))
 	m.must("install ROOT/setup/payments")
