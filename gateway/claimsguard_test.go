@@ -94,7 +94,7 @@ func TestMovedGuard(t *testing.T) {
 	})
 	t.Run("removed first", func(t *testing.T) {
 		s, g := paid(t)
-		if err := g.Reload(s.config("pay")); err != nil {
+		if err := g.Reload(s.config("pay", Route{Match: pay.Match, Key: "off"})); err != nil {
 			t.Fatal(err)
 		}
 		s.refuseReload(g, s.config("pay", moved), "paid orders could be paid again")

@@ -50,6 +50,9 @@ func TestPaysChanges(t *testing.T) {
 					return
 				}
 				s.payAt(s.start(next, Deps{}), c.path, "second", 409, 1)
+				if old := paysRoute().Match; next.Routes[0].Match != old {
+					next.Routes = append(next.Routes, Route{Match: old, Key: "off"})
+				}
 				if err := g.Reload(next); err != nil {
 					t.Fatal(err)
 				}

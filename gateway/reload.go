@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
@@ -32,6 +33,9 @@ func (g *Gateway) Reload(c Config) error {
 	cfg, err := g.compile(c, g.config.Load().secret)
 	if err == nil {
 		err = tryNewKeys(g.config.Load(), cfg)
+	}
+	if err == nil {
+		err = g.checkRemoved(ctx, cfg)
 	}
 	if err != nil {
 		return err
@@ -85,9 +89,6 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	g.authorizeHealth.reset()
 	g.config.Store(cfg)
 	g.warn(cfg)
-	if old != nil {
-		g.warnDropped(old, cfg)
-	}
 	if cfg.blobs != nil {
 		g.sweeping.Do(func() { go g.sweepBlobs() })
 	}
@@ -100,14 +101,26 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	}
 }
 
-// warnDropped logs the routes that a reload stops protecting. That can be intended, or a mistyped path.
-func (g *Gateway) warnDropped(old, next *activeConfig) {
-	for _, was := range old.Policies {
-		if was.Enforces() && !slices.ContainsFunc(next.Policies, func(p *routes.Policy) bool { return p.Enforces() && p.Overlaps(was.Match) }) {
-			g.Logger.Warn("gateway: the route is no longer protected, so retries of its requests run again; "+
-				"for the way back, see docs/rollout.md#sell-without-a-majority", "route", was.Match)
+// checkRemoved returns an error if cfg lacks a protected route that may have live keys, as after a typo in its path. Their
+// retries would run again.
+func (g *Gateway) checkRemoved(ctx context.Context, cfg *activeConfig) error {
+	for _, was := range g.config.Load().claimed {
+		overlaps := func(p *routes.Policy) bool { return p.Overlaps(was.Match) }
+		moved := func(r claimedRoute) bool { return cfg.movesGuard(r, &was.Route) } // The cluster judges that change.
+		if was.policy.Observes || slices.ContainsFunc(cfg.Policies, overlaps) || slices.ContainsFunc(cfg.claimed, moved) {
+			continue
+		}
+		const cure = "keep the route, or give it key: off if its retries may run again"
+		list, err := g.Routes.ListRoutes(ctx)
+		if err != nil {
+			return fmt.Errorf("gateway: the reload removes the route %q, which may have live keys (%w): %s", was.Match, err, cure)
+		}
+		if s := list.Find(was.digest); s != nil && s.LiveUntil > list.Now {
+			return fmt.Errorf("gateway: the reload removes the route %q, which has live keys until %s: %s",
+				was.Match, s.LiveUntil.Time().UTC().Format(time.RFC3339), cure)
 		}
 	}
+	return nil
 }
 
 // waitingReload is a reload that needs an operator.

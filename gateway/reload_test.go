@@ -170,15 +170,18 @@ func TestUnusedRouteIsNoRival(t *testing.T) {
 	}
 }
 
-func TestDroppedRouteIsLogged(t *testing.T) {
+func TestRemovedRoute(t *testing.T) {
 	s := newShop(t)
-	g := s.start(s.config("pay", Route{Match: "POST /charge"}), Deps{})
-	if err := g.Reload(s.config("pay", Route{Match: "POST /chrage"})); err != nil {
-		t.Fatal(err)
+	g := s.start(s.config("pay", Route{Match: "POST /charge"}, Route{Match: "POST /unused"}), Deps{})
+	s.post(g, "/charge", 201, 1)
+	s.refuseReload(g, s.config("pay", Route{Match: "POST /chrage"}), `removes the route "POST /charge", which has live keys`)
+	s.post(g, "/charge", 201, 1)
+	for _, next := range []Config{s.config("pay", Route{Match: "POST /charge", Key: "off"}), s.config("pay")} {
+		if err := g.Reload(next); err != nil {
+			t.Fatal(err)
+		}
 	}
-	if s.log.count("no longer protected") != 1 || s.log.count(`sell-without-a-majority" route="POST /charge"`) != 1 {
-		t.Errorf("the log has:\n%s", s.log)
-	}
+	s.post(g, "/charge", 201, 2)
 }
 
 func TestRefusedReloadIsForgotten(t *testing.T) {
