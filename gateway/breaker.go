@@ -20,7 +20,7 @@ const delayedOverhead = 16 << 10
 var errNotWanted = onced.Problemf(onced.CodeUnavailable, "the client has left or the gateway is shutting down; nothing was started")
 
 // passBreaker takes a slot if one is free, unless the route's breaker refuses the request. The breaker concerns only keys without
-// a record, and first delays them for up to left.
+// a record, and first delays them. left is the rest of the request's wait.
 func (o *operation) passBreaker(left time.Duration) error {
 	if !o.policy.HasBreaker {
 		o.takeSlot()
@@ -28,7 +28,7 @@ func (o *operation) passBreaker(left time.Duration) error {
 	}
 	route := o.policy.Match
 	target := breaker.TargetOf(o.req, o.body)
-	o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout, o.policy.Wait)
+	o.circuit = o.cfg.limiters[route].breaker.Attempt(o.id.Tenant, target, o.policy.Timeout, o.policy.BreakerWait)
 	cause := o.circuit.Stopped()
 	if cause == "" {
 		if o.takeSlot() || !o.circuit.HasDelayed() {
@@ -71,12 +71,10 @@ func (o *operation) isNewKey() (bool, error) {
 	return onced.CodeOf(err) == onced.CodeKeyNotFound, nil
 }
 
-// delay waits for up to left until the breaker lets the request pass and it has a slot, and reports whether it has one. Delayed
+// delay waits until the breaker lets the request pass and it has a slot, and reports whether it has one. Delayed
 // requests may use only a part of the memory for bodies, so that the rest remains for replays.
 func (o *operation) delay(left time.Duration) bool {
-	if o.prefer.async { // The client would rather get its 202 late than not at all.
-		left = max(left, o.policy.Wait-time.Since(o.started))
-	}
+	left = max(left, o.policy.BreakerWait-time.Since(o.started))
 	size := o.bodyBytes + delayedOverhead
 	if left > 0 && o.g.delayed.tryAdd(o.id.Tenant, size, 0, o.cfg.Account.Single()) {
 		defer o.g.delayed.add(o.id.Tenant, -size)

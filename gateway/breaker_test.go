@@ -47,6 +47,7 @@ func TestWhereTheBreakerIsOn(t *testing.T) {
 		{"an unknown 400", "", "400", with(plainRoute, func(r *Route) { r.Store = []string{"2xx"} }), false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			c.route.Wait = "0s"
 			runTill(t, Config{Tenant: c.account, Routes: []Route{c.route}}, func(s *till) {
 				s.failTen(c.status)
 				s.pay("trial", "Status", c.status, "Charges", "no", "X-Account", "a0")
@@ -63,8 +64,25 @@ func TestWhereTheBreakerIsOn(t *testing.T) {
 	}
 }
 
+func TestBreakerDelaysWithoutWait(t *testing.T) {
+	runTill(t, Config{Routes: []Route{plainRoute}}, func(s *till) {
+		for row := range 30 {
+			status := http.StatusCreated
+			if row < 12 {
+				status = http.StatusInternalServerError
+			}
+			s.post(fmt.Sprint("/orders/", row, "/pay"), fmt.Sprint(row), "Status", fmt.Sprint(status)).want(status)
+		}
+		running := s.begin(func() tillReply { return s.pay("slow", "Takes", "1s") })
+		s.pay("slow").want(409, "request_in_progress") // A duplicate still does not wait.
+		(<-running).want(201)
+	})
+}
+
 func TestBreakerRefusesOnlyNewKeys(t *testing.T) {
-	runTill(t, Config{Routes: []Route{with(plainRoute, addLookup), {Match: "POST /refund"}}}, func(s *till) {
+	route := with(plainRoute, addLookup)
+	route.Wait = "0s"
+	runTill(t, Config{Routes: []Route{route, {Match: "POST /refund"}}}, func(s *till) {
 		s.pay("done").want(201)
 		s.pay("lost", "Status", "500").want(500)
 		running := s.begin(func() tillReply { return s.pay("running", "Takes", "1s") })

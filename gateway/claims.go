@@ -66,6 +66,9 @@ func (g *Gateway) describeRoutes(cfg *activeConfig) {
 			digest := r.Digest()
 			cfg.claimed = append(cfg.claimed, claimedRoute{r, digest, p})
 			cfg.digests[p], cfg.used[digest] = digest, true
+			if p.Implied != nil {
+				cfg.digests[p.Implied] = digest
+			}
 		}
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -217,9 +216,6 @@ func (g *Gateway) warn(cfg *activeConfig) {
 	if onced.TenantUsesSecret(c.Tenant) {
 		g.Logger.Warn("gateway: account is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")
 	}
-	if strings.HasPrefix(c.Tenant, "jwt:") && c.JWTAudience == "" {
-		g.Logger.Warn("gateway: jwt_audience is not set: a token that was issued for another service also gives access to stored responses")
-	}
 	if len(cfg.secret) == 0 {
 		g.Logger.Warn("gateway: gateway_secret_file is not set: anyone who can read the table can guess short request bodies from their fingerprints; set it before you go to production")
 	}
@@ -333,7 +329,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		g.refuse(w, r, cfg, match, err)
 	case match.Policy != nil && match.Policy.Observes:
-		g.observe(w, r, cfg, match)
+		if !match.Policy.ChecksOrder || g.mayPay(w, r, cfg, match) {
+			g.observe(w, r, cfg, match)
+		}
 	case match.Protects(r.Header):
 		g.protect(w, r, cfg, match)
 	default:

@@ -20,7 +20,7 @@ import (
 )
 
 // till is a service behind a gateway, in virtual time. The headers of a request determine what it does: Takes, Status,
-// Outcome, Location, Sets, Size, and Reads. It charges unless Charges is no. Its lookup finds only the charges of the caller's login.
+// Outcome, Location, Sets, Size, Reads, and Lookup-Status. It charges unless Charges is no. Its lookup finds only the charges of the caller's login.
 type till struct {
 	t        *testing.T
 	config   Config
@@ -125,6 +125,9 @@ func (s *till) lookUp(w http.ResponseWriter, r *http.Request, charge [2]string) 
 		s.lookups = append(s.lookups, r.Header)
 	}
 	switch {
+	case r.Header.Get("Lookup-Status") != "":
+		status, _ := strconv.Atoi(r.Header.Get("Lookup-Status"))
+		w.WriteHeader(status)
 	case s.lookupFails:
 		w.WriteHeader(http.StatusBadGateway)
 	case s.charged[charge]:
@@ -157,7 +160,7 @@ func (s *till) post(target, key string, headers ...string) tillReply {
 	for i := 0; i < len(headers); i += 2 {
 		h.Set(headers[i], headers[i+1])
 	}
-	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, target, strings.NewReader(cmp.Or(h.Get("Body"), "{}")))
+	w, r := httptest.NewRecorder(), httptest.NewRequest(cmp.Or(h.Get("Method"), http.MethodPost), target, strings.NewReader(cmp.Or(h.Get("Body"), "{}")))
 	r.Header = h
 	start := time.Now()
 	s.g.ServeHTTP(w, r)

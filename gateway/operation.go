@@ -64,6 +64,13 @@ type operation struct {
 	upstreamTrace outbound.Trace // settle ends it, so that it includes the body of the response
 }
 
+func (g *Gateway) newOperation(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) *operation {
+	return &operation{
+		g: g, cfg: cfg, policy: match.Policy, match: match, req: r, client: newResponder(w, r, cfg, match.Contract()),
+		log: g.Logger.With("request_id", outbound.RequestIDOf(r)), started: time.Now(),
+	}
+}
+
 // protect reserves the key of a request, runs the operation or replays it, and responds.
 func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) {
 	if g.Tracer != nil {
@@ -71,10 +78,7 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 		r = r.WithContext(tracehook.With(r.Context(), trace))
 		defer trace.End(tracehook.Result{Route: match.Policy.Match, Outcome: "aborted"}) // unless an Event has ended it
 	}
-	o := &operation{
-		g: g, cfg: cfg, policy: match.Policy, match: match, req: r, client: newResponder(w, r, cfg, match.Contract()),
-		log: g.Logger.With("request_id", outbound.RequestIDOf(r)), started: time.Now(),
-	}
+	o := g.newOperation(w, r, cfg, match)
 	if !g.running.start() {
 		o.refuse(onced.Problemf(onced.CodeUnavailable, "the gateway is shutting down; nothing was started"))
 		return

@@ -427,7 +427,7 @@ func TestDrainRecordsOutcome(t *testing.T) {
 func TestTenantLimitsAllowCompletion(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		started, proceed := make(chan struct{}, 10), make(chan struct{})
-		ends := map[string]string{"done": created, "freed": "HTTP/1.1 429 No\r\nContent-Length: 2\r\n\r\nno", "unknown": failed}
+		ends := map[string]string{"done": created, "freed": "HTTP/1.1 425 No\r\nContent-Length: 2\r\n\r\nno", "unknown": failed}
 		up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
 			started <- struct{}{}
 			<-proceed
@@ -459,7 +459,7 @@ func TestTenantLimitsAllowCompletion(t *testing.T) {
 		}
 		close(proceed)
 		gw.fetch(location["done"]+"?wait=20s", "acme").expect(t, 201, "")
-		gw.fetch(location["freed"]+"?wait=20s", "acme").expect(t, 429, "").replayed(t, "true")
+		gw.fetch(location["freed"]+"?wait=20s", "acme").expect(t, 425, "").replayed(t, "true")
 		gw.fetch(location["unknown"]+"?wait=20s", "acme").expect(t, 409, onced.CodeOutcomeUnknown)
 		if k.recordOf("unknown").ReportedUnknownAt == 0 {
 			t.Fatal("the record does not say when its outcome was reported as unknown")

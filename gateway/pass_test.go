@@ -46,14 +46,14 @@ func TestUnprotectedRequests(t *testing.T) {
 	gw.send("PUT /thing HTTP/1.1\r\nHost: h\r\nX-Account: a\r\nContent-Length: 0\r\n\r\n").expect(t, 400, onced.CodeKeyRequired)
 }
 
-// TestUnprotectedMethods verifies that requests are not protected if no route names their method, even if
+// TestUnprotectedMethods verifies that requests are not protected if no route covers their method, even if
 // they have a key.
 func TestUnprotectedMethods(t *testing.T) {
 	up := startUpstream(t, respondWith("HTTP/1.1 200 OK\r\nAccess-Control-Allow-Origin: https://shop.example\r\nAccess-Control-Allow-Headers: idempotency-key\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"))
 	gw := startGateway(t, up, Deps{}, Route{Match: "/charge"}, Route{Match: "PUT /thing"})
 	gw.keeper.SetDown("nothing of this needs the keeper")
 	runs := 0
-	for _, line := range []string{"GET /charge", "HEAD /charge", "OPTIONS /charge", "PUT /charge", "DELETE /charge", "get /charge", "DELETE /thing", "PATCH /thing", "OPTIONS /thing"} {
+	for _, line := range []string{"GET /charge", "HEAD /charge", "OPTIONS /charge", "get /charge", "DELETE /thing", "PATCH /thing", "OPTIONS /thing"} {
 		for range 2 {
 			r := gw.send(line+" HTTP/1.1\r\nHost: h\r\nX-Account: acme\r\nIdempotency-Key: k\r\nOrigin: https://shop.example\r\n"+
 				"Access-Control-Request-Method: POST\r\nAccess-Control-Request-Headers: idempotency-key\r\n\r\n").expect(t, 200, "").replayed(t, "")

@@ -116,8 +116,9 @@ type response struct {
 	mark      string // for guards: onced.OutcomeExecuted, onced.OutcomeDeclined, or "" if the status decides
 
 	// meaning is the HTTP status that tells a client the same as the response. It differs from status only for gRPC.
-	meaning  int
-	replaced bool // the response to a gRPC call had no status, so header has one from the gateway
+	meaning   int
+	throttled bool // it is a 429, and so was the response to its lookup
+	replaced  bool // the response to a gRPC call had no status, so header has one from the gateway
 }
 
 // receive handles the upstream's response. It reads the body into memory if it fits in a record, and
@@ -136,6 +137,7 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 		o.finish(r, nil, false)
 		return
 	}
+	isDoubted := o.doubt(r, resp.Header)
 	if isEventStream(resp) {
 		o.stream(ctx, resp, timeout, r, nil, false)
 		return
@@ -151,6 +153,9 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 	}
 	if resp.ContentLength > o.policy.MaxResponse || int64(len(body)) > o.policy.MaxResponse {
 		o.stream(ctx, resp, timeout, r, body, true)
+		return
+	}
+	if isDoubted && o.confirm(r) { // after the body, because the service may handle one request at a time
 		return
 	}
 	o.finish(r, body, !outbound.MayBeTruncated(o.log, resp, body))
@@ -272,6 +277,8 @@ func (o *operation) withholds(r *response, e protect.Ending, result protect.Resu
 	switch {
 	case (e.Response != nil || e.Redirect != nil) && !result.Recorded:
 		o.sendUnknown(true)
+	case r.throttled: // The client needs the rate limiter's Retry-After.
+		return false
 	case protect.Misleads(r.meaning, r.outcome, o.attempt > 1 && o.policy.OnLapse == onced.Retry):
 		o.sendUnknown(o.mayBeSettled(result))
 	default:

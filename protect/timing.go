@@ -1,6 +1,7 @@
 package protect
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/onced/onced"
@@ -20,6 +21,7 @@ func GrantedLate(granted onced.ReserveResult, sent time.Time, lease time.Duratio
 type AttemptWindow struct {
 	Timeout time.Duration // after which the holder gives up on the attempt
 	After   time.Duration // for which the service may continue after that
+	Advice  time.Duration // for which clients retry after both; 0 means maxAdvice
 }
 
 // Ends returns the cluster time from which a lookup can prove that the unknown attempt of rec never
@@ -65,7 +67,7 @@ func (w AttemptWindow) RetryUntil(rec onced.Record) onced.Instant {
 	default: // when the attempt started is not known, but the last renewal was at most Timeout later
 		gaveUp = rec.LeaseExpiresAt.Add(-rec.Lease)
 	}
-	return gaveUp.Add(w.After + maxAdvice)
+	return gaveUp.Add(w.After + cmp.Or(w.Advice, maxAdvice))
 }
 
 // withClockError returns how far the cluster's clock must advance before d has certainly passed. The

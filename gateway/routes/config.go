@@ -34,8 +34,8 @@ type Config struct {
 	// The `iss` that a JWT must have, or a [list](authorize.md#several-issuers) of up to 16 issuers that have the same
 	// accounts. Default: any.
 	JWTIssuer string `yaml:"jwt_issuer"`
-	// The `aud` that a JWT must have, or its `client_id` if it has no `aud`. Set it if the issuer also serves other
-	// services. Default: any.
+	// The `aud` that a JWT must have, or its `client_id` if it has no `aud`. `""` accepts the tokens of all
+	// applications of the issuer. Default: required with `account: jwt:CLAIM`.
 	JWTAudience string `yaml:"jwt_audience"`
 	// The endpoint of your service that [says who the customer is](authorize.md#authorize-replays), such as `GET /whoami`. It applies to all
 	// protected routes. Default: none.
@@ -80,7 +80,7 @@ type Config struct {
 // OnUnknown.
 type Route struct {
 	// The [method and path](#match-requests) of the route's requests, such as `POST /orders/{order}/pay`. A path alone
-	// protects only POST and PATCH. Required.
+	// protects POST and PATCH, and also a PUT or DELETE that has a key. Required.
 	Match string `yaml:"match"`
 	// Whether a request needs a key. With `optional`, requests without a key pass unprotected, unless the route has
 	// [`pays`](payments.md#clients-without-keys). With `off`, all requests do. Default: `required`.
@@ -110,7 +110,7 @@ type Route struct {
 	// Default: `0s`.
 	Tombstone Duration `yaml:"tombstone"`
 	// How long a duplicate waits for the running request or its lookup, or a new key for its guard or the circuit breaker, up to 60
-	// seconds. If it is not set, a browser that submits a [form](forms.md) waits 10 seconds. Default: `0s`.
+	// seconds. If it is not set, a browser that submits a [form](forms.md) waits 10 seconds, and the breaker delays for 30. Default: `0s`.
 	Wait Duration `yaml:"wait"`
 	// What follows an [unknown outcome](lookups.md): `hold` keeps the key until an operator settles it, `lookup` asks your
 	// service, and `retry` lets a retry run the operation again. Default: `hold`.
@@ -146,7 +146,8 @@ type Route struct {
 	ReuseConnections bool `yaml:"reuse_connections"`
 	// Other retentions for some statuses or classes, such as `{4xx: 10s}`. A code overrides its class. Default: none.
 	RetentionByStatus map[string]Duration `yaml:"retention_by_status"`
-	// With [`observe`](rollout.md#observe-a-route), every request passes, and onced only counts the duplicates. Default: `protect`.
+	// With [`observe`](rollout.md#observe-a-route), every request passes, and onced only counts the duplicates.
+	// [`emergency`](rollout.md#sell-without-a-majority) does the same, but still refuses a paid order. Default: `protect`.
 	Mode string `yaml:"mode"`
 	// Declares that `lookup` finds only the operations of the request's account, which matters in a
 	// [gap](changes.md#gaps). Default: `false`.

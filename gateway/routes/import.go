@@ -63,7 +63,7 @@ func (s *Settings) Locate(method, path, value string) (Location, error) {
 	if err != nil {
 		return Location{}, fmt.Errorf("%.80q is not the path of a request", path)
 	}
-	m, err := s.Match(&http.Request{Method: method, URL: u})
+	m, err := s.MatchRetry(&http.Request{Method: method, URL: u})
 	switch {
 	case err != nil:
 		return Location{}, err

@@ -199,6 +199,8 @@ func (m Match) scope(source string) string {
 		if source != "" {
 			scope += " " + source
 		}
+	} else if m.Policy.isImplied { // Some clients reuse the key of a POST.
+		scope = "method:" + m.method
 	}
 	if len(scope) > onced.MaxScopeBytes {
 		sum := sha256.Sum256([]byte(scope))

@@ -16,7 +16,7 @@ import (
 // Match is the result of finding the route for a request.
 type Match struct {
 	Policy   *Policy  // nil if no route matches
-	Segments []string // of the path, decoded
+	Segments []string // of the path as the route reads it, decoded
 	// Ambiguous is a route that would refuse the request as ambiguous, if it did not only observe. It is usually nil.
 	Ambiguous *Policy
 
@@ -24,6 +24,7 @@ type Match struct {
 	path, query  string // as sent
 	alternatives alternatives
 	strict       bool // see Settings.match
+	keyed        bool // the request has a key header, and no route matches it as it is written
 }
 
 // Match returns the first route that matches the method and path of a request.
@@ -58,19 +59,28 @@ func (s *Settings) Match(r *http.Request) (Match, error) {
 func (s *Settings) match(r *http.Request, strict bool) (Match, error) {
 	path := r.URL.EscapedPath()
 	m := Match{method: strings.ToUpper(r.Method), path: path, query: r.URL.RawQuery, Segments: Segments(path), strict: strict}
-	m.Policy = s.first(m.method, m.Segments)
+	m.Policy = first(s.Policies, m.method, m.Segments)
+	m.keyed = m.Policy == nil && s.HasKey(r.Header)
+	if m.keyed {
+		p, segments := s.find(m.method, m.Segments, true)
+		if p != nil && p.isImplied && p.sourceFor(r.Header) == nil { // The header is that of another route.
+			m.keyed = false
+		} else {
+			m.Policy, m.Segments = p, segments
+		}
+	}
 	other, ok := alternativesOf(r)
 	m.alternatives = other
 	parameters := otherMethods(r, parameterMethods(r.URL.RawQuery, other.targets))
 	if !ok || len(parameters) > maxAlternatives {
-		if !strict && s.OnlyObserves() {
+		if !strict && !slices.ContainsFunc(s.Policies, m.isBlockedBy) {
 			return m, nil
 		}
 		return m, onced.Problemf(onced.CodeInvalidRequest, "the request names more than %d other methods or URLs in headers or parameters", maxAlternatives)
 	}
 	methods := slices.Concat([]string{m.method}, other.methods, parameters)
 	slices.Sort(methods)
-	methods = slices.DeleteFunc(slices.Compact(methods), func(method string) bool { return !s.hasMethod(method, strict) })
+	methods = slices.DeleteFunc(slices.Compact(methods), func(method string) bool { return !s.hasMethod(&m, method) })
 	left := maxEffort
 	err := s.checkPath(r, &m, methods, path, &left)
 	for _, target := range other.targets {
@@ -78,6 +88,9 @@ func (s *Settings) match(r *http.Request, strict bool) (Match, error) {
 			path, _, _ = strings.Cut(target, "?")
 			err = s.checkPath(r, &m, methods, path, &left)
 		}
+	}
+	if err == nil && m.keyed && m.Policy == nil {
+		err = s.checkJoined(&m)
 	}
 	return m, err
 }
@@ -95,7 +108,7 @@ func (s *Settings) checkPath(r *http.Request, m *Match, methods []string, path s
 				reservedSegment, ambiguityOf(r, m.method, path, segments))
 		}
 		for _, method := range methods {
-			if p := s.first(method, segments); p.Protected() && p != m.Policy && (m.strict || !p.Observes) {
+			if p, _ := s.find(method, segments, m.keyed); p != m.Policy && m.isBlockedBy(p) {
 				m.Ambiguous = p
 				return onced.Problemf(onced.CodeInvalidRequest,
 					"the upstream could interpret this %s request as %.20q /%s, which the route %q protects; %s",
@@ -109,15 +122,21 @@ func (s *Settings) checkPath(r *http.Request, m *Match, methods []string, path s
 	return nil
 }
 
-// hasMethod reports whether any route matches the method. Unless strict is set, only routes that protect count.
-func (s *Settings) hasMethod(method string, strict bool) bool {
-	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && (strict || p.Enforces()) })
+// isBlockedBy reports whether the request must be refused if it can also belong to the route p, which can be nil.
+func (m *Match) isBlockedBy(p *Policy) bool {
+	return p.Protected() && (m.strict || !p.Observes || p.ChecksOrder)
 }
 
-// first returns the first route that matches, or nil.
-func (s *Settings) first(method string, path []string) *Policy {
+// hasMethod reports whether a route for the method can block the request.
+func (s *Settings) hasMethod(m *Match, method string) bool {
+	blocks := func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && m.isBlockedBy(p) }
+	return slices.ContainsFunc(s.Policies, blocks) || (m.keyed && slices.ContainsFunc(s.implied, blocks))
+}
+
+// first returns the first of the routes that matches, or nil.
+func first(policies []*Policy, method string, path []string) *Policy {
 	matches := func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && p.pattern.match(path) }
-	for _, p := range s.Policies {
+	for _, p := range policies {
 		if matches(p) && !slices.ContainsFunc(p.exceptions, matches) {
 			return p
 		}
@@ -173,6 +192,14 @@ func (s *Settings) OnlyObserves() bool {
 	return !slices.ContainsFunc(s.Policies, (*Policy).Enforces) && len(s.ObservingRoutes()) > 0
 }
 
+// MatchRetry is Match for a request that stands for one with a key.
+func (s *Settings) MatchRetry(r *http.Request) (Match, error) {
+	keyed := *r
+	keyed.Header = http.Header{onced.KeyHeader: {"key"}}
+	maps.Copy(keyed.Header, r.Header)
+	return s.Match(&keyed)
+}
+
 // Contract returns the contract for responses to the request.
 func (m Match) Contract() *contract.Contract {
 	if m.Policy == nil {
@@ -223,7 +250,7 @@ func (s *Settings) StatusPolicy(contractName, scope string) *Policy {
 		p.Contract = used[0]
 	}
 	if method, path, ok := strings.Cut(scope, " "); ok {
-		if route := s.first(method, Segments(path)); route.Protected() && route.scopeRoute {
+		if route := first(s.Policies, method, Segments(path)); route.Protected() && route.scopeRoute {
 			p.Contract = route.Contract
 		}
 	}

@@ -16,6 +16,7 @@ import (
 // pattern is a parsed match option.
 type pattern struct {
 	methods  []string
+	anyWrite bool // it names no method, so it also covers a PUT or DELETE with a key
 	segments []segment
 	rest     bool   // it ends with *, which matches any number of segments
 	restName string // the name of the rest, as in {name...}; can be ""
@@ -34,7 +35,7 @@ func parsePattern(text string) (pattern, error) {
 	p := pattern{methods: []string{"POST", "PATCH"}}
 	method, path, hasMethod := strings.Cut(text, " ")
 	if !hasMethod {
-		path = text
+		path, p.anyWrite = text, true
 	} else if method == http.MethodGet { // Most frameworks run the same handler for HEAD.
 		p.methods = []string{method, http.MethodHead}
 	} else if err := checkMethod(method); err != nil {

@@ -25,6 +25,7 @@ const (
 
 	defaultTimeout    = 30 * time.Second
 	defaultPageWait   = 10 * time.Second
+	defaultDelay      = 30 * time.Second // of the breaker
 	maxTimeout        = 24 * time.Hour
 	defaultBody       = 1 << 20
 	maxRequest        = 1 << 30
@@ -50,6 +51,7 @@ type Policy struct {
 	Tombstone        time.Duration
 	Wait             time.Duration
 	PageWait         time.Duration // Wait for a browser that shows the response; after a double click, it shows only the second one
+	BreakerWait      time.Duration // Wait for a request that the breaker delays
 	OnLapse          onced.OnLapse
 	Digester         *fingerprint.Digester
 	MaxRequest       int64
@@ -60,10 +62,14 @@ type Policy struct {
 	HasBreaker       bool
 	ReuseConnections bool
 	OmitsResponse    bool // only the status of a response is stored
-	Observes         bool // mode: observe
+	Observes         bool // mode: observe or emergency
+	ChecksOrder      bool // mode: emergency with pays, so only the order's lookup can refuse a request
 	ProbeByAccount   bool // the lookup tells accounts apart
 
 	Authorize authorize.Endpoint // must accept the caller, unless it is zero
+
+	// Implied is the policy for a PUT or DELETE that has a key header. It is nil if the route names a method.
+	Implied *Policy
 
 	keyRules
 	comparison
@@ -75,6 +81,7 @@ type Policy struct {
 	services          []string             // whose operations the gateway looks up, see Settings.servicesOf
 	account           Account
 	key               string
+	isImplied         bool   // it is the Implied of another policy
 	scopeRoute        bool   // scope: route
 	probe             string // path and query of the lookup; "" unless on_unknown is lookup
 	store, release    statusSet
@@ -127,9 +134,11 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	c.check("match", err)
 	p.key, err = oneOf(r.Key, keyRequired, keyOptional, keyOff)
 	c.check("key", err)
-	mode, err := oneOf(r.Mode, "protect", "observe")
+	mode, err := oneOf(r.Mode, "protect", "observe", "emergency")
 	c.check("mode", err)
-	p.Observes, p.ProbeByAccount = mode == "observe", r.ProbeByAccount
+	p.Observes = mode != "protect"
+	p.ChecksOrder = mode == "emergency" && r.Pays != nil
+	p.ProbeByAccount = r.ProbeByAccount
 	c.check("key_pattern", p.setKeyPattern(r.KeyPattern))
 	c.check("key_from", p.setKeySources(r.KeyFrom))
 	scope, err := oneOf(cmp.Or(r.Scope, ct.Scope), "account", "route")
@@ -142,6 +151,7 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	p.Tombstone = c.duration("tombstone", r.Tombstone, 0, 0, onced.MaxTombstone)
 	p.Wait = c.duration("wait", r.Wait, 0, 0, onced.MaxWait)
 	p.PageWait = c.duration("wait", r.Wait, defaultPageWait, 0, onced.MaxWait)
+	p.BreakerWait = c.duration("wait", r.Wait, defaultDelay, 0, onced.MaxWait)
 	onUnknown, err := oneOf(r.onUnknown(ct.OnUnknown), "hold", "retry", policyLookup)
 	c.check("on_unknown", err)
 	if onUnknown == "retry" {

@@ -14,12 +14,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/frozen"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
 
@@ -148,6 +150,9 @@ func (s *Settings) SharesLookup(p *Policy) bool { return !s.Account.Single() && 
 // AttemptWindow describes how long the unknown attempt of rec may still be running. The route can have changed since the
 // attempt started, or be different on the gateway that started it. The longer times apply.
 func (p *Policy) AttemptWindow(rec onced.Record) protect.AttemptWindow {
+	if rec.UnknownReason == stored.UnconfirmedRejection { // The attempt is over, but a rate limit can last for hours.
+		return protect.AttemptWindow{Advice: 24 * time.Hour}
+	}
 	return protect.AttemptWindow{Timeout: max(p.Timeout, rec.Timeout), After: max(p.ProbeAfter, rec.ProbeAfter)}
 }
 

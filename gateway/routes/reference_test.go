@@ -135,6 +135,7 @@ func TestDocumentedDefaults(t *testing.T) {
 		}
 		settings[i].Policies[0].Digester = nil      // not comparable
 		settings[i].Policies[0].PageWait = 0        // the description of wait explains it
+		settings[i].Policies[0].BreakerWait = 0     // likewise
 		settings[i].Policies[0].SharesSlots = false // the page says that only an explicit max_concurrent is exact
 		if longest := c.LongestTimeout(); longest != 30*time.Second {
 			t.Errorf("the longest timeout is %v, want 30s", longest)

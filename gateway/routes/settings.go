@@ -47,6 +47,7 @@ type Settings struct {
 	BodyRate      int64         // bytes per second
 	Blobs         *BlobSettings // nil means that large responses are not stored
 
+	implied      []*Policy // the Policy.Implied of each route that has one
 	secretDigest string
 	machine      string // the name of this machine
 }
@@ -106,6 +107,7 @@ func Compile(config Config, secret []byte) (*Settings, error) {
 	if c.err != nil {
 		return nil, &optionError{prefix: "gateway: ", err: c.err}
 	}
+	s.imply()
 	return s, nil
 }
 

@@ -33,6 +33,9 @@ const (
 	UnsettledStep = "the step %q may have happened, and has no lookup"
 )
 
+// UnconfirmedRejection is the UnknownReason of a gateway's attempt that has certainly ended, because its service has responded.
+const UnconfirmedRejection = "the service responded with status 401 or 429, which can follow an effect, and the lookup could not tell"
+
 // FailedPayment is the format of the UnknownReason of a payment whose holder has completed it with an error status.
 const FailedPayment = "the payment ended with status %d"
 

@@ -113,8 +113,24 @@ func checkLookup(resp *http.Response) error {
 		resp.StatusCode == http.StatusNotFound && outcome == protect.NotExecuted {
 		return nil
 	}
-	return fmt.Errorf("the upstream returned status %d and %s %q: expected 200, or 404 with %s: not-executed",
-		resp.StatusCode, protect.OutcomeHeader, resp.Header.Get(protect.OutcomeHeader), protect.OutcomeHeader)
+	return statusError{resp.StatusCode, resp.Header.Get(protect.OutcomeHeader)}
+}
+
+// statusError is the error for a response to a lookup that settles nothing.
+type statusError struct {
+	status  int
+	outcome string
+}
+
+func (e statusError) Error() string {
+	return fmt.Sprintf("the upstream returned status %d and %s %q: expected 200, or 404 with %s: not-executed",
+		e.status, protect.OutcomeHeader, e.outcome, protect.OutcomeHeader)
+}
+
+// StatusOf returns the status that has caused an error of Send, or 0.
+func StatusOf(err error) int {
+	e, _ := errors.AsType[statusError](err)
+	return e.status
 }
 
 // lookupRequest returns the request for a lookup. It has the headers of q.Request, so that the upstream can

@@ -344,7 +344,7 @@ func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
 			return nil
 		}
 	}
-	match, err := cfg.Match(request)
+	match, err := cfg.MatchRetry(request)
 	if err != nil || !match.Policy.CanProbe() || policy != nil && match.Policy != policy || !match.HasScope(rec.Scope) {
 		return nil
 	}

@@ -39,7 +39,11 @@ func (f File) Check() []Check {
 
 // route returns a route as it is written.
 func (f File) route(p *routes.Policy) routes.Route {
-	return f.Config.Routes[slices.Index(f.Settings.Policies, p)]
+	i := slices.Index(f.Settings.Policies, p)
+	if i < 0 { // A route's Implied policy has none of the options that a test reads.
+		return routes.Route{Match: p.Match}
+	}
+	return f.Config.Routes[i]
 }
 
 // accountOption is the name that JSON has had for the check of the option account since its release. See Check.Title.
@@ -95,7 +99,7 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 		return []Check{result(Note, "not protected, because of key: off")}
 	}
 	if p.Observes {
-		findings = append(findings, result(Warning, "it only observes, so duplicates reach the service").fix("remove mode: observe"))
+		findings = append(findings, result(Warning, "it only observes, so duplicates reach the service").fix("remove mode: " + r.Mode))
 	}
 	switch {
 	case p.CanProbe():
