@@ -9,6 +9,7 @@ import (
 	"math"
 	"math/bits"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -48,6 +49,23 @@ func (r *Redis) Warning() string {
 		return "this server is a replica and can lack the latest keys; use the primary for the last import"
 	}
 	return ""
+}
+
+// KeyOutside returns a key of the database that does not begin with a prefix, or "" if there is none.
+func (r *Redis) KeyOutside(prefix string) (string, error) {
+	for cursor := uint64(0); ; {
+		var names []string
+		reply, err := redis.Values(r.conn.Do("SCAN", cursor, "COUNT", 10_000))
+		if err == nil {
+			_, err = redis.Scan(reply, &cursor, &names)
+		}
+		if i := slices.IndexFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) }); i >= 0 {
+			return names[i], nil
+		}
+		if err != nil || cursor == 0 {
+			return "", err
+		}
+	}
 }
 
 // Size returns the number of keys in the database, including those that do not match.

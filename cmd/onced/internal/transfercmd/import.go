@@ -133,11 +133,29 @@ func (c *importRedisCommand) Run(a *cli.App) error {
 	if err := source.Open(a.Ctx, c.URL); err != nil {
 		return cli.Refuse(err)
 	}
+	if c.For == "redis-port" && c.Match == "" && source.Match == "idem:*" {
+		if err := checkDefaultMatch(source); err != nil {
+			return err
+		}
+	}
 	if warning := source.Warning(); warning != "" {
 		fmt.Fprintln(a.Stderr, "warning:", warning)
 	}
 	return c.run(a, source, c.emptyError("no key matches "+source.Match+"; check the database in the URL, and --pattern or --match"),
 		c.identity(target), c.Pattern, source.Match)
+}
+
+// checkDefaultMatch refuses to guess which keys a client of the Redis port needs, because it runs again without them.
+func checkDefaultMatch(source *importer.Redis) error {
+	other, err := source.KeyOutside("idem:")
+	if err != nil {
+		return fmt.Errorf("reading from Redis: %w", err)
+	}
+	if other != "" {
+		return cli.Refuse(fmt.Errorf("--match: required, because the database has keys outside of idem:*, such as %.60q; "+
+			"set it to the keys that your application needs, or to '*'", other))
+	}
+	return nil
 }
 
 type importPostgresCommand struct {
