@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,21 @@ type Caller struct {
 
 // limitedSupport reports whether the caller may learn nothing about other tenants, not even sums that include them.
 func (c Caller) limitedSupport() bool { return c.Roles&tokens.AllRoles == 0 && !c.readsAllTenants }
+
+// onlyReads reports whether the caller can read keys only through the role support.
+func (c Caller) onlyReads() bool { return c.Roles&tokens.MayUseKeys == 0 }
+
+// visible removes what would let support staff test guesses of a request, such as its PIN: the fingerprint, the tag and the witness
+// in the owner, and onced's own records, whose keys can be digests of a fingerprint.
+func (c Caller) visible(records []onced.Record) []onced.Record {
+	if !c.onlyReads() {
+		return records
+	}
+	for i := range records {
+		records[i].Fingerprint, records[i].Owner = "", ""
+	}
+	return slices.DeleteFunc(records, func(r onced.Record) bool { return r.Scope == onced.InternalScope })
+}
 
 // requireAllTenants returns a problem unless the caller may name every tenant.
 func (c Caller) requireAllTenants() error {

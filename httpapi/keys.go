@@ -152,6 +152,9 @@ func (c *call) renew() error {
 }
 
 func (c *call) get() error {
+	if c.caller.onlyReads() && c.id.Scope == onced.InternalScope {
+		return onced.Problemf(onced.CodeForbidden, "the role support cannot read the scope %s", onced.InternalScope)
+	}
 	wait, err := c.params.wait()
 	if err != nil {
 		return err
@@ -170,7 +173,7 @@ func (c *call) get() error {
 		return err
 	}
 	c.auditRead("get", c.id, record)
-	c.reply(http.StatusOK, "ok", wire.EncodeRecord(record))
+	c.reply(http.StatusOK, "ok", wire.EncodeRecord(c.caller.visible([]onced.Record{record})[0]))
 	return nil
 }
 
@@ -216,6 +219,7 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 	if err != nil {
 		return err
 	}
+	page.Records = c.caller.visible(page.Records)
 	c.reply(http.StatusOK, "ok", wire.EncodeList(page))
 	return nil
 }

@@ -25,6 +25,7 @@ func (c *call) search() error {
 	if err != nil {
 		return err
 	}
+	page.Records = c.caller.visible(page.Records)
 	c.reply(http.StatusOK, "ok", wire.EncodeSearch(page))
 	return nil
 }
