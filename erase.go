@@ -26,7 +26,7 @@ type Eraser interface {
 type EraseRequest struct {
 	Tenant     string
 	AllTenants bool   // only with LabelValue or Account; Tenant must be ""
-	Account    string // only the tenants that can belong to this account, see IsTenantOf; requires AllTenants
+	Account    string // only the tenants that certainly belong to this account; requires AllTenants
 
 	Key        Key    // one record with its steps. With a scope that begins with MarkerScope, it is the key of a value.
 	Scope      string // of Key
@@ -48,6 +48,9 @@ type EraseResult struct {
 	Values  int64    `json:"values"`         // of the Redis port
 	Already int64    `json:"already_erased"` // those of the records and values that had been erased before
 	Tenants []string `json:"tenants"`        // of the records and values, in order
+	// Uncertain has the tenants that were left alone, although their names resemble the request's account. They belong to
+	// other accounts, or to this one under an issuer of JWTs that the cluster has no note of.
+	Uncertain []string `json:"uncertain_tenants,omitempty"`
 	// External has the bodies that are stored outside of the cluster, and that the erasure does not make unreadable. Someone
 	// has to delete them there.
 	External   []ExternalBody `json:"external"`
@@ -63,12 +66,17 @@ type ExternalBody struct {
 // Add adds another page to r.
 func (r *EraseResult) Add(page EraseResult) {
 	r.Records, r.Open, r.Values, r.Already = r.Records+page.Records, r.Open+page.Open, r.Values+page.Values, r.Already+page.Already
-	for _, tenant := range page.Tenants {
-		if at, found := slices.BinarySearch(r.Tenants, tenant); !found {
-			r.Tenants = slices.Insert(r.Tenants, at, tenant)
+	r.Tenants, r.Uncertain = addSorted(r.Tenants, page.Tenants), addSorted(r.Uncertain, page.Uncertain)
+	r.External, r.NextCursor = append(r.External, page.External...), page.NextCursor
+}
+
+func addSorted(set, names []string) []string {
+	for _, name := range names {
+		if at, found := slices.BinarySearch(set, name); !found {
+			set = slices.Insert(set, at, name)
 		}
 	}
-	r.External, r.NextCursor = append(r.External, page.External...), page.NextCursor
+	return set
 }
 
 // Validate returns a problem if an argument is invalid.

@@ -189,7 +189,7 @@ type ListRequest struct {
 	Digest     string  // only the record with this ID.Digest; "" = all records
 	LabelValue string  // only records that have a label with this value; "" = all records
 	Label      string  // the name of that label; "" = any
-	Account    string  // only the tenants that can belong to this account, see IsTenantOf; "" = all
+	Account    string  // only the tenants of this account; "" = all
 	Limit      int     // 0 = DefaultListLimit
 	Cursor     string  // the previous page's NextCursor
 }

@@ -169,7 +169,8 @@ func TenantPrefix(account string) string {
 	return name[:min(len(name), MaxTenantBytes-hashLength)]
 }
 
-// IsTenantOf reports whether a tenant is an account's name, or can be a HashedTenant of it.
+// IsTenantOf reports whether a tenant is an account's name, or can be a HashedTenant of it. It ignores the hash, so it is
+// also true for the tenants of other accounts. Use it only to narrow a search.
 func IsTenantOf(tenant, account string) bool {
 	at := hashedName.FindStringIndex(tenant)
 	return tenant == account || at != nil && tenant[:at[0]] == TenantPrefix(account)

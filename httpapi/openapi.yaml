@@ -347,7 +347,7 @@ paths:
         - {name: state, in: query, schema: {type: string, enum: [in_progress, completed, unknown, expired]}, example: unknown, description: Only records in this state.}
         - {name: label_value, in: query, description: Only records that have a label with this value., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
         - {name: label, in: query, description: The name of the label with `label_value`. The default is any label., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
-        - {name: account, in: query, description: 'With `all_tenants`, only the tenants that a gateway or a middleware can have derived from this account.', schema: {type: string, minLength: 1}, example: ann@example.com}
+        - {name: account, in: query, description: 'With `all_tenants`, only the tenants that a gateway or a middleware has derived from this account.', schema: {type: string, minLength: 1}, example: ann@example.com}
         - {name: unfinished, in: query, description: Only unfinished operations (§3.14)., schema: {type: boolean, default: false}, example: true}
         - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
@@ -500,6 +500,7 @@ paths:
                   values: {type: integer, format: int64, description: The number of values of the Redis port.}
                   already_erased: {type: integer, format: int64, description: How many records and values had been erased before.}
                   tenants: {type: array, items: {type: string}, description: The tenants of these records and values.}
+                  uncertain_tenants: {type: array, items: {type: string}, description: 'The tenants that resemble `account`, but were left alone because they can belong to another one.'}
                   external:
                     description: The bodies outside of the cluster that stay readable. Delete them where they are stored.
                     type: array
@@ -1465,7 +1466,7 @@ components:
         label_value: {type: string, minLength: 1, maxLength: 255, description: Erases the records that have a label with this value.}
         everything: {type: boolean, description: Erases all records and values of the tenant.}
         all_tenants: {type: boolean, description: Includes all tenants instead of one. Requires `label_value` or `account`.}
-        account: {type: string, minLength: 1, description: 'With `all_tenants`, only the tenants that can be derived from this account.'}
+        account: {type: string, minLength: 1, description: 'With `all_tenants`, only the tenants that are certainly derived from this account.'}
         reason: {type: string, maxLength: 1024, description: 'Why, for the history and the audit log. Only a dry run can omit it.'}
         dry_run: {type: boolean, description: 'Only counts, and changes nothing.'}
         cursor: {type: string, description: The `next_cursor` of the previous page.}

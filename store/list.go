@@ -22,6 +22,8 @@ type ListQuery struct {
 	// LabelValue selects the records from the index of labels, which can also have other values; "" for all records.
 	LabelValue string
 	Account    string // only tenants for which onced.IsTenantOf is true; "" for all
+	// IsAccounts narrows Account down. It gets only the tenants that pass that filter; nil for all of them.
+	IsAccounts func(tenant string) bool
 	// Markers selects markers (values that have a lease) instead of records. Scope, Prefix, and After are those of values.
 	Markers bool
 	MatchID func(onced.ID) bool // reports whether to read a record; nil for all
@@ -136,6 +138,13 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 	return page, iter.Error()
 }
 
+func (q ListQuery) matchesAccount(tenant string) bool {
+	if q.Account == "" {
+		return true
+	}
+	return onced.IsTenantOf(tenant, q.Account) && (q.IsAccounts == nil || q.IsAccounts(tenant))
+}
+
 func (q ListQuery) matchesKey(key string) bool {
 	if q.Exact {
 		return key == q.Prefix
@@ -167,7 +176,7 @@ func (q ListQuery) bounds(space string) (lower, upper []byte) {
 // skip returns where to continue after a record with another account, another scope, or a key that does not match: at a later
 // key in the same scope, or at a later scope. It returns nil for a record that is not skipped.
 func (q ListQuery) skip(space string, id onced.ID) []byte {
-	if q.Account != "" && !onced.IsTenantOf(id.Tenant, q.Account) {
+	if !q.matchesAccount(id.Tenant) {
 		return []byte(space + nextTenant(id.Tenant, q.Account))
 	}
 	next, inScope := id.Key, q.Scope == nil || id.Scope == *q.Scope

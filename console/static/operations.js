@@ -70,8 +70,8 @@ export async function findOperations({title, parameters}, {tenant, scope}, signa
     records.sort(byStart);
     await addResponses(added);
     heading.replaceChildren(element('span', {}, cursor ? 'At least ' : '', plural(records.length, 'operation'), ' ', title));
-    const similar = parameters.account && new Set(records.map(record => record.tenant)).size > 1;
-    content.replaceChildren(...similar ? [element('p', {class: 'hint'}, 'Several tenants fit this account. Some may belong to an account with a similar name.')] : [],
+    const several = parameters.account && new Set(records.map(record => record.tenant)).size > 1;
+    content.replaceChildren(...several ? [element('p', {class: 'hint'}, 'This account has several tenants. Each login provider has its own, so they can be different customers.')] : [],
       ...parameters.label_value ? blockNotes(records) : [], ...repeatGroups(records).map(repeatCard), operationTable(records));
     incomplete.hidden = !cursor;
   }

@@ -13,8 +13,6 @@ package issuers
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/base64"
 	"fmt"
 	"net/http"
 	"strings"
@@ -22,16 +20,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/frozen"
+	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/protect"
 )
 
-// A note is an internal record of notesTenant. Its key is SUBJECT/NAME/HOUR, where HOUR is when it expires. A later note with
+// A note is an internal record of notes.IssuerTenant. Its key is SUBJECT/NAME/HOUR, where HOUR is when it expires. A later note with
 // the same name extends it. These texts are stored.
-const (
-	notesTenant = "onced:issuers"
-	others      = "others" // the name of the note that the issuers beyond maxNamed share
-)
+const others = "others" // the name of the note that the issuers beyond maxNamed share
 
 const (
 	maxNamed = 3 // Each costs the others a read for every new key.
@@ -63,7 +58,7 @@ type entry struct {
 
 // New returns the registry of a service whose accounts come from a claim.
 func New(service, claim string) *Registry {
-	r := &Registry{subject: digest("issuers", service, claim), turn: make(chan struct{}, 1)}
+	r := &Registry{subject: notes.IssuerSubject(service, claim), turn: make(chan struct{}, 1)}
 	r.view.Store(&view{})
 	return r
 }
@@ -94,7 +89,7 @@ func (r *Registry) Record(ctx context.Context, k onced.Keeper, u Use) (time.Time
 		return time.Time{}, err
 	}
 	own, named := v.named[u.Issuer]
-	name, body := digest(u.Issuer), u.Issuer
+	name, body := notes.Digest(u.Issuer), u.Issuer
 	if named = named || len(v.named) < maxNamed; !named {
 		own, name, body = v.rest, others, ""
 		if err := writeNote(ctx, k, r.subjectOf(u), u.ID.Tenant, "", u.needs()); err != nil {
@@ -135,11 +130,11 @@ func (r *Registry) Others(ctx context.Context, k onced.Keeper, u Use) (issuers, 
 		issuers = append(issuers, issuer)
 	}
 	if !v.rest.expires.IsZero() {
-		notes, err := readNotes(ctx, k, r.subjectOf(u))
+		found, err := readNotes(ctx, k, r.subjectOf(u))
 		if err != nil {
 			return nil, nil, err
 		}
-		for tenant := range notes {
+		for tenant := range found {
 			tenants = append(tenants, tenant)
 		}
 	}
@@ -148,7 +143,7 @@ func (r *Registry) Others(ctx context.Context, k onced.Keeper, u Use) (issuers, 
 
 // subjectOf returns the subject of the notes about one key, whose names are tenants.
 func (r *Registry) subjectOf(u Use) string {
-	return digest(r.subject, u.Account, u.ID.Scope, string(u.ID.Key))
+	return notes.Digest(r.subject, u.Account, u.ID.Scope, string(u.ID.Key))
 }
 
 // load returns a view that was read after a time.
@@ -167,11 +162,11 @@ func (r *Registry) load(ctx context.Context, k onced.Keeper, after time.Time) (*
 		return old, nil
 	}
 	v := &view{read: time.Now(), named: map[string]entry{}}
-	notes, err := readNotes(ctx, k, r.subject)
+	found, err := readNotes(ctx, k, r.subject)
 	if err != nil {
 		return nil, err
 	}
-	for name, note := range notes {
+	for name, note := range found {
 		if name == others {
 			v.rest = old.rest.extendedBy(note)
 			continue
@@ -198,7 +193,7 @@ func (e entry) extendedBy(note onced.Record) entry {
 // issuerOf returns the issuer in a note. A list of records does not contain their bodies.
 func (v *view) issuerOf(ctx context.Context, k onced.Keeper, name string, note onced.Record) (string, error) {
 	for issuer := range v.named {
-		if digest(issuer) == name {
+		if notes.Digest(issuer) == name {
 			return issuer, nil
 		}
 	}
@@ -215,14 +210,14 @@ func (v *view) issuerOf(ctx context.Context, k onced.Keeper, name string, note o
 // writeNote is safe to repeat, also on other gateways.
 func writeNote(ctx context.Context, k onced.Keeper, subject, name, body string, retention time.Duration) error {
 	key := fmt.Sprintf("%s/%s/%d", subject, name, time.Now().Add(retention).Unix()/3600)
-	id := onced.ID{Tenant: notesTenant, Scope: protect.InternalScope, Key: onced.Key(key)}
+	id := onced.ID{Tenant: notes.IssuerTenant, Scope: protect.InternalScope, Key: onced.Key(key)}
 	return protect.StoreInternal(ctx, k, id, retention, &onced.Response{Status: http.StatusOK, Body: []byte(body)})
 }
 
 // readNotes returns the notes about a subject by name. Of several with one name, it returns the one that expires last.
 func readNotes(ctx context.Context, k onced.Keeper, subject string) (map[string]onced.Record, error) {
-	notes := map[string]onced.Record{}
-	request := onced.ListRequest{Tenant: notesTenant, Scope: new(protect.InternalScope), Prefix: subject + "/", Limit: onced.MaxListLimit}
+	found := map[string]onced.Record{}
+	request := onced.ListRequest{Tenant: notes.IssuerTenant, Scope: new(protect.InternalScope), Prefix: subject + "/", Limit: onced.MaxListLimit}
 	for {
 		page, err := k.List(ctx, request)
 		if err != nil {
@@ -230,17 +225,12 @@ func readNotes(ctx context.Context, k onced.Keeper, subject string) (map[string]
 		}
 		for _, note := range page.Records {
 			name, _, _ := strings.Cut(strings.TrimPrefix(string(note.Key), request.Prefix), "/")
-			if note.State == onced.StateCompleted && note.ExpiresAt > notes[name].ExpiresAt {
-				notes[name] = note
+			if note.State == onced.StateCompleted && note.ExpiresAt > found[name].ExpiresAt {
+				found[name] = note
 			}
 		}
 		if request.Cursor = page.NextCursor; request.Cursor == "" {
-			return notes, nil
+			return found, nil
 		}
 	}
-}
-
-func digest(parts ...string) string {
-	sum := sha256.Sum256([]byte(frozen.Sprintf("%q", parts)))
-	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }

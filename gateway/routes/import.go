@@ -27,7 +27,7 @@ func (a Account) TenantOf(name string) (string, error) {
 	case a.tokens != nil && a.tokens.expected.Issuer == "":
 		return "", errors.New("the tenant depends on the issuer of the tokens: set jwt_issuer in the gateway's configuration")
 	case a.tokens != nil:
-		return a.tokens.tenant(a.tokens.expected.Issuer, name), nil
+		return a.tokens.caller(a.tokens.expected.Issuer, name).Tenant, nil
 	case a.FromCookie() && (strings.HasPrefix(name, a.cookie+"=") || strings.Contains(name, ";")):
 		return "", fmt.Errorf("with account: cookie:%s, the account must be the value of that cookie, without its name or other cookies", a.cookie)
 	case a.FromCookie():

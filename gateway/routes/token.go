@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/issuers"
-	"github.com/onced/onced/internal/frozen"
+	"github.com/onced/onced/internal/notes"
 )
 
 // tokenLeeway is how far the clocks of the gateway and the issuer can differ.
@@ -140,12 +140,7 @@ func isFor(audience string, aud jwt.Audience, clientID json.RawMessage) bool {
 }
 
 func (v *tokenVerifier) caller(issuer, value string) Caller {
-	return Caller{Tenant: v.tenant(issuer, value), Issuer: issuer, Name: value}
-}
-
-// tenant returns the tenant for the value of the claim. The same value from another issuer is another account.
-func (v *tokenVerifier) tenant(issuer, value string) string {
-	return onced.HashedTenant(value, frozen.Sprintf("onced gateway token v1 %q %q %q", issuer, v.claim, value))
+	return Caller{Tenant: notes.TokenTenant(issuer, v.claim, value), Issuer: issuer, Name: value}
 }
 
 var wholeNumber = regexp.MustCompile(`^-?[0-9]+$`)

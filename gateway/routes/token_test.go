@@ -347,7 +347,7 @@ func TestTenantIsTheSameInEveryGo(t *testing.T) {
 		"zoë":           "zo_@EHBbr-yKpsUiV2us0ywr3g",
 		"ann\U0001fae9": "ann_@7B5wuawvrG56Bm_z3R7k2A",
 	} {
-		if got := v.tenant("https://id.example.com", account); got != want {
+		if got := v.caller("https://id.example.com", account).Tenant; got != want {
 			t.Errorf("%+q has the tenant %s, want %s", account, got, want)
 		}
 	}

@@ -37,6 +37,7 @@ type erasure struct {
 	ctx    context.Context
 	result onced.EraseResult
 
+	tenants  map[string]bool   // those of the request's account
 	imported map[onced.ID]bool // the keys that it selects instead of the request's, after an import
 
 	next *fsm.Erasure // the next command
@@ -62,7 +63,13 @@ func (k *Calls) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRes
 		return onced.EraseResult{}, Unavailable(fmt.Errorf("erasing: %w", err))
 	}
 	e := &erasure{EraseRequest: r, k: k, ctx: ctx, next: new(fsm.Erasure)}
-	if after, err = erasePhases[phase](e, after); err != nil {
+	if r.Account != "" {
+		e.tenants, err = k.tenantsOf(r.Account)
+	}
+	if err == nil {
+		after, err = erasePhases[phase](e, after)
+	}
+	if err != nil {
 		k.node.Fail(err)
 		return onced.EraseResult{}, Unavailable(err)
 	}
@@ -126,7 +133,7 @@ func (e *erasure) database() (database string, isValue bool) {
 
 // query selects a page of the request's tenants.
 func (e *erasure) query(after onced.ID) store.ListQuery {
-	return store.ListQuery{Tenant: e.Tenant, Account: e.Account, After: after, Limit: erasePage}
+	return store.ListQuery{Tenant: e.Tenant, Account: e.Account, IsAccounts: e.selectsTenant, After: after, Limit: erasePage}
 }
 
 func (e *erasure) count(tenant string, wasErased bool, counter *int64) {

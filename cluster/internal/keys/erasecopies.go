@@ -162,7 +162,7 @@ func (e *erasure) selects(id onced.ID, s *onced.Subject) bool {
 	switch {
 	case e.imported != nil:
 		return e.imported[id]
-	case !e.AllTenants && id.Tenant != e.Tenant, e.Account != "" && !onced.IsTenantOf(id.Tenant, e.Account):
+	case !e.AllTenants && id.Tenant != e.Tenant, e.Account != "" && !e.tenants[id.Tenant]:
 		return false
 	case e.LabelValue != "":
 		return s.HasLabel(e.Label, e.LabelValue)

@@ -109,6 +109,12 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 			return (r.State == onced.StateAbsent || r.State == state) && (!r.Unfinished || row.Unfinished(now))
 		},
 	}
+	if r.Account != "" {
+		if query.IsAccounts, err = k.listedFor(r.Account); err != nil {
+			k.node.Fail(err)
+			return onced.ListResult{}, Unavailable(err)
+		}
+	}
 	if r.Digest != "" {
 		query.MatchID = func(id onced.ID) bool {
 			if markers {

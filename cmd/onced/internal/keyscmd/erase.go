@@ -23,7 +23,7 @@ type keysErase struct {
 	Scope      string  `placeholder:"NAME" help:"Scope of KEY, such as 'POST /charge'. Without it, the key is in the default scope. For a value of the Redis port in database 0, use onced:redis:0."`
 	Label      string  `env:"-" placeholder:"[NAME=]VALUE" help:"Instead of KEY, all operations with this label, such as customer=c-17."`
 	Everything bool    `env:"-" help:"Instead of KEY, all records and Redis values of --tenant or --account."`
-	Account    string  `env:"-" placeholder:"NAME" help:"Instead of --tenant, the tenant that is derived from this account."` // ONCED_ACCOUNT is for imports.
+	Account    string  `env:"-" placeholder:"NAME" help:"Instead of --tenant, the tenant of exactly this account. It cannot find one that is derived from a cookie or an API key."` // ONCED_ACCOUNT is for imports.
 	AllTenants bool    `help:"Erase in every tenant that --label or --account finds, even if there are several."`
 	cli.ClusterFlags
 	Reason string `placeholder:"TEXT" help:"Reason for the history and the audit log (required). It is kept, so leave personal data out."`
@@ -72,6 +72,9 @@ func (c *keysErase) Run(a *cli.App, parsed *kong.Context) error {
 		r.DryRun = true
 		found, err := erasePages(ctx, a, k, r)
 		if err != nil {
+			return err
+		}
+		if err := c.reportUncertain(a, found); err != nil {
 			return err
 		}
 		if r.AllTenants && !c.AllTenants && len(found.Tenants) > 0 {
@@ -150,6 +153,29 @@ func (c *keysErase) request(parsed *kong.Context) (r onced.EraseRequest, err err
 		r.Scope = ""
 	}
 	return r, err
+}
+
+// reportUncertain prints a command for each tenant that may be the account's. It refuses an erasure that has no other tenant.
+func (c *keysErase) reportUncertain(a *cli.App, found onced.EraseResult) error {
+	if len(found.Uncertain) == 0 {
+		return nil
+	}
+	fmt.Fprintf(a.Stderr, "warning: skipping %s with a similar name, which can belong to another customer; "+
+		"check with onced keys list --tenant before you run a command below\n", english.Plural(len(found.Uncertain), "tenant", ""))
+	what := "--everything"
+	if c.Label != "" {
+		what = "--label=" + cli.ShellQuote(c.Label)
+	}
+	for _, tenant := range found.Uncertain[:min(len(found.Uncertain), maxMatches)] {
+		fmt.Fprintf(a.Stderr, "onced keys erase %s --tenant=%s --reason=%s\n", what, cli.ShellQuote(tenant), cli.ShellQuote(c.Reason))
+	}
+	if len(found.Uncertain) > maxMatches {
+		fmt.Fprintln(a.Stderr, "# --dry-run --output json lists all of them")
+	}
+	if len(found.Tenants) == 0 && !c.DryRun {
+		return cli.Refuse(errors.New("nothing was changed, because no tenant certainly belongs to the account"))
+	}
+	return nil
 }
 
 // severalTenants refuses to guess, because the same order number or name in another tenant can belong to another person.

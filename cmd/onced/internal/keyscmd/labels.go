@@ -67,7 +67,7 @@ func (c *keysList) listOperations(a *cli.App, parsed *kong.Context, r onced.List
 	r.Account = c.Account
 	r.AllTenants = r.AllTenants || c.Tenant == "" || c.Account != "" && !cli.OnCommandLine(parsed, "tenant")
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
-		list := recordList{w: a.Stdout, json: c.JSON()}
+		list := recordList{w: a.Stdout, json: c.JSON(), account: c.Account}
 		var records []onced.Record
 		for {
 			page, err := listReadable(ctx, k, &r)
@@ -108,7 +108,9 @@ func sortByStart(records []onced.Record) {
 
 // printOperations prints records in the order of their start. value is that of the label which they were found by, or "".
 func (l *recordList) printOperations(records []onced.Record, value string) error {
-	if sortByStart(records); value != "" {
+	sortByStart(records)
+	canCompare := slices.ContainsFunc(records, func(r onced.Record) bool { return r.Fingerprint != "" }) // The role support gets none.
+	if value != "" && canCompare {
 		onced.MarkRepeats(records, value) // A node compares only the records of one page.
 	}
 	if l.json || len(records) == 0 {
@@ -120,7 +122,7 @@ func (l *recordList) printOperations(records []onced.Record, value string) error
 	for _, r := range records {
 		l.count++
 		numbers[r.ID] = l.count
-		rows = append(rows, []string{fmt.Sprint(l.count), r.CreatedAt.Time().Format(time.DateTime), cli.Printable(r.Tenant),
+		rows = append(rows, []string{fmt.Sprint(l.count), r.CreatedAt.Time().Format(time.DateTime), l.owner(r),
 			cli.ShortenKey(cli.Printable(string(r.Key))), cli.Printable(r.Scope),
 			cli.ShortenKey(cli.Printable(routeOf(r))), strings.Join(standing(r), ", "), strings.Join(cli.LabelTexts(r.Subject), " "), ""})
 		if r.Repeats != nil {

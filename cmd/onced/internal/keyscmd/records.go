@@ -222,8 +222,9 @@ func printResponse(w io.Writer, r *onced.Response) error {
 type recordList struct {
 	w        io.Writer
 	json     bool
-	tenants  bool // show the tenants
-	oneState bool // all records have the same state, so it is not shown
+	tenants  bool   // show the tenants
+	account  string // of all records; "" if it is not known
+	oneState bool   // all records have the same state, so it is not shown
 	count    int
 	header   string // the last line with column names
 }
@@ -279,7 +280,7 @@ func (l *recordList) printTable(records []onced.Record) error {
 func (l *recordList) row(r onced.Record, now time.Time) []string {
 	var tenant, step, state, attempt string
 	if l.tenants {
-		tenant = cli.Printable(r.Tenant)
+		tenant = l.owner(r)
 	}
 	if !l.oneState {
 		state = stateName(r)
@@ -296,6 +297,18 @@ func (l *recordList) row(r onced.Record, now time.Time) []string {
 	}
 	return []string{tenant, cli.ShortenKey(cli.Printable(string(key))), step, cli.Printable(scope),
 		cli.Shorten(cli.Printable(routeOf(r)), maxRouteWidth, maxRouteWidth/3), state, since(r, now), attempt, details(r, now)}
+}
+
+// owner returns a record's tenant, followed by its account if that is known and the tenant does not spell it out.
+func (l *recordList) owner(r onced.Record) string {
+	account := l.account
+	if account == "" && r.Lookup != nil && onced.TenantOf(r.Lookup.Account) == r.Tenant {
+		account = r.Lookup.Account
+	}
+	if strings.HasPrefix(r.Tenant, account) {
+		return cli.Printable(r.Tenant)
+	}
+	return cli.Printable(r.Tenant) + " (" + cli.Printable(account) + ")"
 }
 
 // tableLines returns the rows with a tab after each cell. It leaves out the columns that are empty below the header,
