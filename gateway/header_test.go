@@ -271,6 +271,8 @@ func TestSetForwarded(t *testing.T) {
 		{name: "a proxy that ends TLS", peer: "192.0.2.1:99", host: "shop", sent: http.Header{
 			"X-Forwarded-For": {"198.51.100.7"}, "X-Forwarded-Proto": {"https"}}, want: http.Header{
 			"X-Forwarded-For": {"198.51.100.7, 192.0.2.1"}, "X-Forwarded-Host": {"shop"}, "X-Forwarded-Proto": {"https"}}},
+		{name: "a proxy that ends TLS on another port", peer: "192.0.2.1:99", host: "shop:8443", sent: http.Header{"X-Forwarded-Proto": {"https"}}, want: http.Header{
+			"X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Proto": {"https"}}},
 		{name: "a proxy with X-Forwarded-Ssl", peer: "192.0.2.1:99", host: "shop", sent: http.Header{"X-Forwarded-Ssl": {"on"}}, want: http.Header{
 			"X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Host": {"shop"}}},
 		{name: "a proxy with only Forwarded", peer: "192.0.2.1:99", host: "inner", sent: http.Header{

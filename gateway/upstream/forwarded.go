@@ -35,8 +35,10 @@ func SetForwarded(h http.Header, in *http.Request) {
 	}
 	namedHost, namedProto := lastOrigin(earlier)
 	namesProto := namedProto != "" || in.Header["X-Forwarded-Ssl"] != nil || in.Header["X-Forwarded-Scheme"] != nil
-	setUnlessNamed(h, in, "X-Forwarded-Host", in.Host, namedHost != "")
-	setUnlessNamed(h, in, "X-Forwarded-Proto", proto, namesProto)
+	_, port, _ := net.SplitHostPort(in.Host)
+	changesPort := port != "" && in.Header["X-Forwarded-Proto"] != nil // Spring then ignores the port in Host, but not in ours.
+	keepOrSet(h, in, "X-Forwarded-Host", in.Host, namedHost != "" || changesPort)
+	keepOrSet(h, in, "X-Forwarded-Proto", proto, namesProto)
 
 	switch {
 	case earlier != nil:
@@ -49,10 +51,10 @@ func SetForwarded(h http.Header, in *http.Request) {
 	}
 }
 
-// setUnlessNamed keeps the client's header. Without one, it sets the value, unless another header names one.
-func setUnlessNamed(h http.Header, in *http.Request, name, value string, isNamed bool) {
+// keepOrSet keeps the client's header. Without one, it sets the value, unless that would override what a proxy has said.
+func keepOrSet(h http.Header, in *http.Request, name, value string, overrides bool) {
 	sent := strings.Join(in.Header[name], ", ") // one line, as in a later lookup
-	if sent != "" || !isNamed {
+	if sent != "" || !overrides {
 		h[name] = []string{cmp.Or(sent, value)}
 	}
 }
