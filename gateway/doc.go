@@ -23,7 +23,7 @@
 // A gRPC call takes the same path. The files grpc_*.go contain what differs: how its request is read, its outcome, and
 // the form of its responses.
 //
-// A route with mode: observe has none of the invariants below. Its requests pass like unprotected ones, while
+// A route with mode: observe or emergency has none of the invariants below. Its requests pass like unprotected ones, while
 // another goroutine records them (observe.go).
 //
 // Package internal/lookup sends lookups and settles unknown outcomes, also in the background and for the operations that

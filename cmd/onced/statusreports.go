@@ -11,7 +11,7 @@ import (
 // printReports prints the routes that only observe, and the requests that match no route.
 func (r *statusReport) printReports(w io.Writer) {
 	if len(r.Observing) > 0 {
-		fmt.Fprint(w, "\nThese routes only observe (mode: observe), so duplicates reach the service. Their requests in the last 24 hours:\n\n")
+		fmt.Fprint(w, "\nThese routes only observe (mode: observe or emergency), so duplicates reach the service. Their requests in the last 24 hours:\n\n")
 		t := cli.NewTable(w)
 		fmt.Fprintln(t, "FIRST\tWOULD REPLAY\tSTILL RUNNING\tUNKNOWN\tWOULD REFUSE\tGUARD WOULD REFUSE\tNOT RECORDED\tROUTE")
 		for _, route := range r.Observing {

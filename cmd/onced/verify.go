@@ -55,10 +55,15 @@ var verifyExit = map[verify.Level]error{verify.Skipped: cli.ExitCode(cli.ExitDeg
 func (c *verifyCommand) Run(a *cli.App) error {
 	var file verify.File
 	var err error
-	if file.Config, file.Settings, err = config.CheckBlock(c.Config); err != nil {
+	file.Config, file.Settings, err = config.CheckBlock(c.Config)
+	report := &verifyReport{out: a.Stdout, json: c.Output == "json", width: len("cut connection")}
+	if errors.Is(err, config.ErrNoBlock) && c.URL == "" {
+		report.add(verify.Check{Name: "routes", Level: verify.Skipped, Summary: "the file has no gateway block; the names and types of its settings are valid"})
+		return report.end()
+	}
+	if err != nil {
 		return cli.Refuse(err)
 	}
-	report := &verifyReport{out: a.Stdout, json: c.Output == "json", width: len("cut connection")}
 	if c.URL == "" {
 		if len(c.Header)+len(c.OtherAccount)+len(c.Data)+len(c.Order) > 0 || c.JSON+c.OtherURL != "" {
 			return cli.Refuse(errors.New("the sample request has no URL; add one at the gateway, such as http://127.0.0.1:8080/charge"))

@@ -41,6 +41,9 @@ func (p *production) upgrade() {
 	for _, m := range slices.Concat(p.nodes, p.services, []machine{p.laptop}) {
 		m.run("dpkg --install /dist/1.3.0/*.deb")
 	}
+	if got := p.step("upgrade settings"); !strings.Contains(got, "All valid") {
+		p.t.Fatalf("the check of the settings has printed:\n%s", got)
+	}
 	p.step("upgrade")
 	p.awaitHealthy()
 	p.operator.expect("3", "onced status | grep -cF v1.3.0")

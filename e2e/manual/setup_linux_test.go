@@ -326,3 +326,30 @@ func (s *site) background(program string, args ...string) {
 	}
 	s.t.Cleanup(func() { cmd.Wait() })
 }
+
+// TestUpgradeStopsAtFirstFailure runs the loops of docs/production.md with stand-ins for the machines.
+func TestUpgradeStopsAtFirstFailure(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "10.0.0.1")
+	s.install(1, "n1")
+	for machine, audience := range map[string]string{"10.0.1.1": "jwt_audience: shop", "10.0.1.2": "", "10.0.1.3": "jwt_audience: shop"} {
+		s.write(machine+"/etc/onced/gateway.yaml",
+			"gateway:\n  upstream: http://h\n  account: jwt:sub\n  jwt_keys: https://id.example/keys\n  routes: [{match: /pay}]\n  "+audience)
+	}
+	step := func(name string) string {
+		const machines = `ln -sfn 1 10.0.0.1; sudo() { "$@"; }; ssh() { echo "on $2"; (eval "${3//\/etc/$2/etc}"); }; systemctl() { false; }` + "\n"
+		pattern := regexp.MustCompile("(?s)step: " + name + " -->\n *```sh\n(.*?)```")
+		out, _ := s.try(machines + pattern.FindStringSubmatch(rig.ReadFile(t, rig.Root+"/docs/production.md"))[1])
+		return out
+	}
+
+	got := step("upgrade settings")
+	if !strings.Contains(got, "requires jwt_audience") || strings.Contains(got, "on 10.0.1.3") || strings.Contains(got, "All valid") {
+		t.Errorf("with an outdated file, the check prints:\n%s", got)
+	}
+	s.want("", `echo 'jwt_audience: ""' >>10.0.1.2/etc/onced/gateway.yaml`)
+	rig.WantText(t, step("upgrade settings"), "All valid")
+	if got := step("upgrade gateways"); got != "on 10.0.1.1\n" {
+		t.Errorf("after a failed restart, the loop prints:\n%s", got)
+	}
+}

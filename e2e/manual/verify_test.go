@@ -173,8 +173,8 @@ func TestVerifyFile(t *testing.T) {
 	}{
 		{named + route + "      timeout: 5\n", rig.ExitRefused, "onced.yaml:7: "},
 		{"data_dri: x\n" + named + route, rig.ExitRefused, `onced.yaml:1: unknown setting "data_dri"`},
-		{"data_dir: x\n", rig.ExitRefused, "has no gateway block"},
-		{"", rig.ExitRefused, "has no gateway block"},
+		{"data_dir: x\n", rig.ExitDegraded, "has no gateway block"},
+		{"", rig.ExitDegraded, "has no gateway block"},
 		{named, rig.ExitFailed, "no route protects"},
 		{block + route, rig.ExitDegraded, "add service: NAME"},
 		{"token_file: /missing\n" + named + route, rig.ExitDegraded, "it has no lookup"},

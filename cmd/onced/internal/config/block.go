@@ -12,6 +12,9 @@ import (
 // standaloneSettings are the settings that only the file of onced gateway has.
 var standaloneSettings = []string{"nodes", "cluster_id", "ca", "token", "token_file"}
 
+// ErrNoBlock is the error of CheckBlock for a file whose other settings have valid names and types.
+var ErrNoBlock = errors.New("has no gateway block")
+
 // CheckBlock returns the gateway block in the file of a node or a gateway, as written and compiled without a secret.
 // Its errors name the line. Of the other settings, it checks only the names and types, so that secrets and the
 // listeners' certificates do not have to exist on this machine.
@@ -41,7 +44,7 @@ func CheckBlock(path string) (*routes.Config, *routes.Settings, error) {
 		return nil, nil, err
 	}
 	if block == nil {
-		return nil, nil, fmt.Errorf("config: %s has no gateway block", path)
+		return nil, nil, fmt.Errorf("config: %s %w", path, ErrNoBlock)
 	}
 	if block.TLSCert != "" && block.TLSKey != "" {
 		block.TLSCert, block.TLSKey = "", ""
