@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
-	"net/netip"
-	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,18 +13,13 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
-const (
-	// trustTime is how long the Client relies on a node that ignores wire.ClusterHeader after its last response. After a
-	// longer pause, another node may have taken its address.
-	trustTime = time.Second
-	// maxHeld limits the reservations that a binding remembers. Only abandoned ones accumulate.
-	maxHeld = 10000
-)
+// trustTime is how long the Client relies on a node that ignores wire.ClusterHeader after its last response. After a
+// longer pause, another node may have taken its address.
+const trustTime = time.Second
 
 // binding ties a Client to one cluster. Another cluster does not know the keys, so it would run their operations again.
 type binding struct {
-	pinned   bool
-	loopback bool // the list is one address on this machine
+	pinned bool
 
 	mu        sync.Mutex
 	cluster   string                   // "" = not chosen yet
@@ -38,10 +30,6 @@ type binding struct {
 	addresses map[string]address       // by node
 	heard     map[string]wire.Identity // the refusals since the last survey, by node
 	survey    *survey                  // nil = none is running
-
-	// A developer's new node issues the same tokens as its predecessor did.
-	held    map[holding]bool // the open reservations on a developer's node
-	orphans map[holding]bool // those that were open when the node was replaced
 }
 
 // address says whether a call can go to an address without a probe.
@@ -50,34 +38,14 @@ type address struct {
 	trustedUntil time.Time // it does not, but has recently named the right cluster
 }
 
-// holding identifies a reservation. It has no tenant, because calls can leave that to the credentials.
-type holding struct {
-	scope string
-	key   onced.Key
-	token onced.Token
-}
-
 // survey is a run of chooseFirst or chooseNext, which all calls share.
 type survey struct {
 	done    chan struct{}
 	problem *onced.Problem
 }
 
-func newBinding(pin string, nodes []string) *binding {
-	return &binding{
-		cluster: pin, pinned: pin != "", loopback: onlyLoopback(nodes),
-		addresses: map[string]address{}, held: map[holding]bool{}, orphans: map[holding]bool{},
-	}
-}
-
-// onlyLoopback reports whether the list consists of one address on this machine.
-func onlyLoopback(nodes []string) bool {
-	u, err := url.Parse(nodes[0])
-	if err != nil || len(nodes) > 1 {
-		return false
-	}
-	ip, _ := netip.ParseAddr(u.Hostname())
-	return ip.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost")
+func newBinding(pin string) *binding {
+	return &binding{cluster: pin, pinned: pin != "", addresses: map[string]address{}}
 }
 
 // ClusterID returns the ID of the cluster that the Client uses, or "" if it has not chosen one yet.
@@ -100,7 +68,7 @@ func (c *Client) rebind(ctx context.Context, node string, r *refusal) (changed b
 		if b.pinned || b.name() != r.named || r.by.Members == 0 || time.Now().Before(b.calmUntil) {
 			return false
 		}
-		if b.cluster != "" && !choice.MayReplace(r.by, b.cluster, b.local()) {
+		if b.cluster != "" && !wire.Descends(r.by.Cluster, b.cluster) {
 			return false
 		}
 		if b.heard == nil {
@@ -109,7 +77,7 @@ func (c *Client) rebind(ctx context.Context, node string, r *refusal) (changed b
 		b.heard[node] = r.by
 		return true
 	})
-	return cmp.Or(c.ClusterID(), wire.UnknownCluster) != r.named, p
+	return b.header() != r.named, p
 }
 
 // awaitSurvey waits for a survey if needed, which runs under the lock, returns true. The survey continues after the end
@@ -193,7 +161,7 @@ func (b *binding) refused(node, named string, by wire.Identity, unsent bool) *fa
 		p = unavailable("%s is in cluster %s, but the cluster ID is set to %s; correct the list of nodes or the cluster ID", node, by.Cluster, named)
 	default:
 		p = unavailable("%s is in cluster %s, but this caller uses cluster %s; correct the node or the list of nodes, "+
-			"or restart the caller if its cluster is gone for good", node, by.Cluster, named)
+			"or restart the caller if its cluster is gone for good, as after a restart of onced dev", node, by.Cluster, named)
 	}
 	return &failure{problem: p, unsent: unsent, refusal: &refusal{named, by}}
 }
@@ -201,26 +169,17 @@ func (b *binding) refused(node, named string, by wire.Identity, unsent bool) *fa
 // name returns the value of wire.ClusterHeader. The caller must hold mu.
 func (b *binding) name() string { return cmp.Or(b.cluster, wire.UnknownCluster) }
 
-// local reports whether the cluster is a developer's single node. The caller must hold mu.
-func (b *binding) local() bool { return b.loopback && b.members == 1 && !b.pinned }
-
 func (b *binding) hasSeveralMembers() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.members > 1
 }
 
-// nameFor returns the cluster that r must name. It returns a problem if r has the token of a replaced node.
-func (b *binding) nameFor(r *request) (string, *onced.Problem) {
+// header returns the cluster that a call must name.
+func (b *binding) header() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.holding.token != 0 {
-		if b.orphans[r.holding] {
-			return "", onced.Problemf(onced.CodeStaleToken, "the reservation was made in a cluster that another one has replaced")
-		}
-		b.remember(r.holding)
-	}
-	return b.name(), nil
+	return b.name()
 }
 
 // observe records a response. It returns a failure if the response comes from another cluster than named, unless that
@@ -313,54 +272,10 @@ func (b *binding) replace(s choice.Sightings, responses uint64) string {
 		b.calmUntil = time.Now().Add(calmTime)
 		return ""
 	}
-	next := s.Next(b.cluster, b.local())
+	next := s.Next(b.cluster)
 	if next == "" {
 		return ""
 	}
-	if !wire.Descends(next, b.cluster) {
-		for h := range b.held {
-			addBounded(b.orphans, h)
-		}
-		clear(b.held)
-	}
 	b.use(next, s)
 	return next
-}
-
-// granted remembers a new reservation. It returns false if calls could not tell it from one on a replaced node.
-func (b *binding) granted(h holding) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.orphans[h] {
-		return false
-	}
-	b.remember(h)
-	return true
-}
-
-// remember adds an open reservation. The caller must hold mu.
-func (b *binding) remember(h holding) {
-	if b.local() {
-		addBounded(b.held, h)
-	}
-}
-
-// ended forgets a reservation that was completed or released.
-func (b *binding) ended(h holding) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.held, h)
-}
-
-// addBounded adds h to set. If the set is full, it drops the reservation with the lowest token.
-func addBounded(set map[holding]bool, h holding) {
-	if set[h] = true; len(set) <= maxHeld {
-		return
-	}
-	for other := range set {
-		if other.token < h.token {
-			h = other
-		}
-	}
-	delete(set, h)
 }

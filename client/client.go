@@ -162,8 +162,7 @@ func checkToken(token string) error {
 // Each call keeps its own deadline, tenant, and result.
 //
 // A Client never mixes two clusters. It chooses one at its first call, and nodes of other clusters refuse its calls.
-// It switches only if its cluster no longer responds, and only to one that was restored or recovered from it, or from
-// one single node on loopback to the next.
+// It switches only if its cluster no longer responds, and only to one that was restored or recovered from it.
 //
 // A Client is safe for concurrent use. It does not send ReserveRequest.MaxKeys, because the nodes determine
 // the quota. The records that it returns contain only the fields that the API returns for the call.
@@ -212,7 +211,7 @@ func New(cfg Config) (*Client, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	c := &Client{Config: cfg.withDefaults(), nodes: nodes, transport: cfg.Transport, binding: newBinding(cfg.ClusterID, nodes)}
+	c := &Client{Config: cfg.withDefaults(), nodes: nodes, transport: cfg.Transport, binding: newBinding(cfg.ClusterID)}
 	if c.transport == nil {
 		c.transport = NewTransport(cfg.RootCAs)
 	}

@@ -95,46 +95,26 @@ func TestMajorityDoesNotWait(t *testing.T) {
 	})
 }
 
-// TestReplacedSingleNode verifies that only a node on loopback counts as a developer's.
+// TestReplacedSingleNode verifies that an empty node gets no call, even on loopback.
 func TestReplacedSingleNode(t *testing.T) {
-	for host, want := range map[string]onced.Code{"localhost": "", "127.0.0.2": "", "n1": onced.CodeUnavailable} {
+	for _, host := range []string{"localhost", "127.0.0.2", "n1"} {
 		testenv.InVirtualTime(t, func(t *testing.T) {
 			h := new(hosts)
 			h.start(member{digit: "a", members: 1}, host)
 			c := h.client(t, "http://"+host)
-			wantCode(t, c.Ready(t.Context(), false), "")
+			_, err := c.Reserve(t.Context(), reserveOf("k"))
+			wantCode(t, err, "")
 			h.start(member{digit: "b", members: 1}, host)
-			_ = c.Ready(t.Context(), false) // starts to look for the old node
-			time.Sleep(time.Second)
-			wantCode(t, c.Ready(t.Context(), false), want)
+			for range 3 {
+				_, err = c.Reserve(t.Context(), reserveOf("k"))
+				wantCode(t, err, onced.CodeUnavailable)
+				if !strings.Contains(err.Error(), "restart the caller") {
+					t.Errorf("%s: got %v, want the advice to restart", host, err)
+				}
+				time.Sleep(time.Minute)
+			}
 		})
 	}
-}
-
-// TestTokenOfReplacedNode verifies that a holder cannot end the reservation that has its token on the next node.
-func TestTokenOfReplacedNode(t *testing.T) {
-	testenv.InVirtualTime(t, func(t *testing.T) {
-		h := new(hosts)
-		h.start(member{digit: "a", members: 1}, "localhost")
-		c := h.client(t, "http://localhost")
-		old, err := c.Reserve(t.Context(), reserveOf("k"))
-		wantCode(t, err, "")
-		next := h.start(member{digit: "b", members: 1}, "localhost")
-		theirs := reserveOf("k")
-		theirs.Owner = "another process"
-		if got, err := next.Reserve(t.Context(), theirs); err != nil || got.Record.Token != old.Record.Token {
-			t.Fatalf("got %+v, %v; want the same token", got, err)
-		}
-		id, token := keyOf("k"), old.Record.Token
-		_, err = c.Complete(t.Context(), onced.CompleteRequest{ID: id, Token: token, Response: ok()})
-		wantCode(t, err, onced.CodeStaleToken)
-		_, err = c.Renew(t.Context(), onced.RenewRequest{ID: id, Token: token})
-		wantCode(t, err, onced.CodeStaleToken)
-		wantCode(t, c.Release(t.Context(), onced.ReleaseRequest{ID: id, Token: token}), onced.CodeStaleToken)
-		if record, err := c.Get(t.Context(), onced.GetRequest{ID: id}); err != nil || record.State != onced.StateInProgress {
-			t.Errorf("got %+v, %v", record, err)
-		}
-	})
 }
 
 func TestClusterIDFromEnvironment(t *testing.T) {

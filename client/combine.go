@@ -98,10 +98,7 @@ func (c *Client) laneFor(ctx context.Context, node string, r *request, timeout t
 
 // exchange is like Client.exchange, but can send r in a batch.
 func (l *lane) exchange(ctx context.Context, r *request, timeout time.Duration, check *nodeCheck) (role string, f *failure) {
-	cluster, stale := l.client.binding.nameFor(r)
-	if stale != nil {
-		return "", &failure{problem: stale, final: true, unsent: true}
-	}
+	cluster := l.client.binding.header()
 	m := &member{r: r, timeout: timeout, began: time.Now(), try: try{check: check}}
 	m.call = wire.Call{Op: r.op, ID: r.id, RouteDigest: r.route, Body: r.body}
 	m.try.ctx, m.try.cancel = context.WithCancelCause(ctx)

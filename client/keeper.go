@@ -18,7 +18,6 @@ import (
 // the owner in the background, so that no reservation remains. The call also fails if the lease may have
 // expired before the Client received the reservation, because the operation must not start then (spec §3.3).
 func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	original := r
 	id, err := c.prepare(&r.ID, func() error { return r.WithDefaults().Validate() })
 	if err != nil {
 		return onced.ReserveResult{}, err
@@ -50,16 +49,6 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	if result.Question != nil {
 		return result, nil
 	}
-	if err == nil && !result.Replayed && !c.binding.granted(holding{id.Scope, id.Key, result.Record.Token}) {
-		// A holder from before the switch has the same token. The next reservation gets another one.
-		if _, err = c.do(ctx, newPost(id, "release", wire.EncodeRelease(onced.ReleaseRequest{Token: result.Record.Token}))); err == nil {
-			if !generated {
-				original.Owner = "r" + r.Owner // A node refuses an owner that has released the key.
-			}
-			return c.Reserve(ctx, original)
-		}
-		result, uncertain = onced.ReserveResult{}, true
-	}
 	if err == nil && protect.GrantedLate(result, sent, cmp.Or(r.Lease, onced.DefaultLease)) {
 		result, uncertain = onced.ReserveResult{}, true
 		detail := "the reservation's lease may have expired before the call ended"
@@ -80,13 +69,9 @@ func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.R
 	if err != nil {
 		return onced.Record{}, err
 	}
-	q := newHolderPost(id, r.Token, "complete", wire.EncodeComplete(r))
+	q := newPost(id, "complete", wire.EncodeComplete(r))
 	q.markByLookup(r.ByLookup)
-	record, err := c.doRecord(ctx, q)
-	if err == nil {
-		c.binding.ended(q.holding)
-	}
-	return record, err
+	return c.doRecord(ctx, q)
 }
 
 // Release implements onced.Keeper.
@@ -95,11 +80,9 @@ func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
 	if err != nil {
 		return err
 	}
-	q := newHolderPost(id, r.Token, "release", wire.EncodeRelease(r))
+	q := newPost(id, "release", wire.EncodeRelease(r))
 	q.markByLookup(r.ByLookup)
-	if _, err = c.do(ctx, q); err == nil {
-		c.binding.ended(q.holding)
-	}
+	_, err = c.do(ctx, q)
 	return err
 }
 
@@ -109,7 +92,7 @@ func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record,
 	if err != nil {
 		return onced.Record{}, err
 	}
-	until, err := doAndDecode(ctx, c, newHolderPost(id, r.Token, "renew", wire.EncodeRenew(r)), wire.DecodeRenewResult)
+	until, err := doAndDecode(ctx, c, newPost(id, "renew", wire.EncodeRenew(r)), wire.DecodeRenewResult)
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -220,13 +203,6 @@ func pageQuery(allTenants bool, limit int, cursor string) url.Values {
 
 func newPost(id onced.ID, call string, body []byte) *request {
 	return &request{method: http.MethodPost, path: keyPath(id, call, nil), tenant: id.Tenant, body: body, op: call, id: id}
-}
-
-// newHolderPost is like newPost for a call with the token of a reservation.
-func newHolderPost(id onced.ID, token onced.Token, call string, body []byte) *request {
-	q := newPost(id, call, body)
-	q.holding = holding{id.Scope, id.Key, token}
-	return q
 }
 
 // doAndDecode is like Client.do, but returns the decoded response, and sets q.uncertain.

@@ -42,8 +42,6 @@ type request struct {
 	id    onced.ID // of a call with an op
 	batch *batch   // nil unless the request is one
 
-	holding holding // the reservation whose token the request has, if any
-
 	// If probe is set, it gets the response. The request names no cluster, and its connection is not reused.
 	probe func(*http.Response)
 
@@ -76,10 +74,7 @@ func (f *failure) isBusy() bool {
 // exchange sends r to a node once. The time limit is timeout, plus the wait that the call requests. exchange returns
 // earlier if the node fails check, which can be nil. It also returns the node's role, or "" if it is unknown.
 func (c *Client) exchange(ctx context.Context, node string, r *request, timeout, wait time.Duration, check *nodeCheck) (role string, f *failure) {
-	cluster, stale := c.binding.nameFor(r)
-	if stale != nil {
-		return "", &failure{problem: stale, final: true, unsent: true}
-	}
+	cluster := c.binding.header()
 	limit := c.MaxResponseBytes
 	if r.batch != nil {
 		cluster, limit = r.batch.cluster, maxBatchResponse

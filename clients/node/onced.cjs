@@ -509,6 +509,7 @@ const cancelTimeout = 60_000 // for canceling a reserve that failed
 const maxGrantAge = 1000 // of the last reserve or renew when the operation starts
 const navigationWait = 10_000 // the default of wait for a browser, which shows only the response to a second click
 const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
+const maxRemembered = 10_000 // values in a set that would otherwise grow forever
 
 const tryTimeout = 5000
 
@@ -529,6 +530,11 @@ function within(ms, promise, isBackground = false) {
     }
     Promise.resolve(promise).then(after(resolve), after(reject))
   })
+}
+
+/** @type {(set: Set<string>, value: string) => void} adds a value, and drops the oldest one if the set is full */
+function addBounded(set, value) {
+  if (set.add(value).size > maxRemembered) set.delete(set.values().next().value)
 }
 
 // ---- callers.cjs ----------------------------------------------------------------------------------------------------
@@ -988,7 +994,6 @@ const silence = 2000 // for which a client looks for its cluster before it switc
 // balancer, and leave the other nodes to the calls.
 const calmTime = 5000
 const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
-const maxHeld = 10_000 // reservations that a client remembers
 
 /** Binding ties a client to one cluster. send sends a request to a node once. */
 class Binding {
@@ -1000,9 +1005,6 @@ class Binding {
   #addresses
   #heard = [] // the refusals since the last survey, by address
   #survey // the running one, which all calls share
-  // A developer's new node issues the same tokens as its predecessor did.
-  #held = new Set() // the open reservations on such a node
-  #orphans = new Set() // those that were open when the node was replaced
 
   constructor(nodes, pin, log, send) {
     if (pin && !isClusterID(pin)) {
@@ -1012,7 +1014,6 @@ class Binding {
     this.#cluster = pin || undefined
     this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
     this.names = nodes.map(({ host, port }) => `${host}:${port}`)
-    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
     Object.assign(this, { isPinned: Boolean(pin), log, send })
   }
 
@@ -1026,11 +1027,6 @@ class Binding {
     return this.names.length === 1 && this.#members > 1
   }
 
-  /** @returns {boolean} whether the cluster is a developer's single node */
-  get #isLocal() {
-    return this.isLoopback && this.#members === 1 && !this.isPinned
-  }
-
   /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
   bind() {
     return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
@@ -1039,7 +1035,7 @@ class Binding {
   /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
   rebind(index, { named, identity }) {
     if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
-    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
+    if (this.#cluster && !descends(identity.cluster, this.#cluster)) return
     this.#heard[index] = identity
     return this.#startSurvey()
   }
@@ -1072,22 +1068,10 @@ class Binding {
     return isForeign && !enforces
   }
 
-  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
-  hold(reservation) {
-    if (this.#orphans.has(reservation)) return false
-    if (this.#isLocal) addBounded(this.#held, reservation)
-    return true
-  }
-
-  /** Forgets a reservation that was completed or released. */
-  drop(reservation) {
-    this.#held.delete(reservation)
-  }
-
   #refusal(named, identity, unsent) {
     const found = `the node is in cluster ${identity.cluster}`
     let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
-      'or restart the caller if its cluster is gone for good'
+      'or restart the caller if its cluster is gone for good, as after a restart of onced dev'
     if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
     if (named === unknownCluster) error = 'the node is starting'
     if (!identity.cluster) error = 'the node has not found its cluster yet'
@@ -1186,13 +1170,9 @@ class Binding {
       }
       return seen
     }))
-    const next = nextCluster(sightings, current, this.#isLocal)
+    const next = nextCluster(sightings, current)
     if (!isSilent()) this.#calmUntil = performance.now() + calmTime
     if (!next || !isSilent()) return
-    if (!descends(next, current)) {
-      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
-      this.#held.clear()
-    }
     this.#use(next, sightings)
     this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
   }
@@ -1212,11 +1192,6 @@ function descends(cluster, old) {
   return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
 }
 
-/** Reports whether a client may switch to a cluster once the current one no longer responds. */
-function mayReplace({ cluster, members }, current, isLocal) {
-  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
-}
-
 /** Returns the cluster that a client starts with, or undefined if none or several qualify. */
 function firstCluster(sightings) {
   let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
@@ -1224,9 +1199,9 @@ function firstCluster(sightings) {
   return only(clusters)
 }
 
-/** Returns the cluster that replaces the current one, or undefined. */
-function nextCluster(sightings, current, isLocal) {
-  const qualifies = identity => mayReplace(identity, current, isLocal)
+/** Returns the cluster that was restored or recovered from the current one, or undefined. */
+function nextCluster(sightings, current) {
+  const qualifies = identity => descends(identity.cluster, current)
   return only(clustersIn(sightings, qualifies)) ??
     only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
 }
@@ -1249,13 +1224,6 @@ function sighted(seen, identity) {
 function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
   if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
   return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
-}
-
-/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
-const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
-
-function addBounded(set, value) {
-  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
 // ---- nesting.cjs ----------------------------------------------------------------------------------------------------
@@ -4552,7 +4520,7 @@ class Client {
     const maxWait = milliseconds('wait', wait)
     const fields = Object.assign(apiFields(options, notFields), subjectFields(readSubject(options)), { fingerprint, owner })
     const body = left => Object.assign(fields, { wait: `${left}ms` })
-    const { pays, lookup, operation, lease } = options
+    const { pays, lookup, lease } = options
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
@@ -4561,12 +4529,6 @@ class Client {
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)
       if (result.question) return result
-      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
-        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        const outcome = operation && 'unknown' // A release could drop a call that was promised to be stored.
-        await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
-        return await this.reserve(key, { ...options, scope, account, wait, fingerprint, owner: 'r' + owner })
-      }
       if (result.repeated && performance.now() - sent > milliseconds('lease', lease ?? '30s') / 2) {
         const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
         throw Object.assign(late, { uncertain: true })
@@ -4580,26 +4542,18 @@ class Client {
 
   /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
   complete(key, token, response, options) {
-    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
+    return this.#call(key, 'complete', () => ({ token, ...completion(response) }), options, undefined, { mayJoin: true })
   }
 
   /** Makes the key unused again, because nothing happened. */
   release(key, token, options) {
-    return this.#end(key, token, 'release', () => ({ token }), options)
-  }
-
-  async #end(key, token, name, body, options) {
-    const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held, mayJoin: true })
-    this.#binding.drop(held)
-    return result
+    return this.#call(key, 'release', () => ({ token }), options, undefined, { mayJoin: true })
   }
 
   /** Starts a new lease. */
   renew(key, token, { lease, timeout, ...options } = {}) {
     const body = () => ({ token, ...apiFields({ lease }) })
-    const held = reservationOf(key, token, options)
-    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout })
   }
 
   /** Returns the record of a key. */
@@ -4664,7 +4618,6 @@ class Client {
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
   lastRequests(key, call, body, options) {
-    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
     return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
   }
 
@@ -4706,22 +4659,21 @@ class Client {
   }
 
   /**
-   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
-   * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node.
+   * A call with the signal background ends with it, logs nothing, and does not
    * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
    * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
+    const { wait = 0, timeout = this.timeout, background, mayJoin, begins } = more
     let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
-    const isOrphan = () => held && !this.#binding.hold(held)
     const isHurried = begins && this.#outage.hurries(wait, timeout)
-    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && this.#batches.join(name, checkKey(key), body, options)
     if (joined) {
       const share = readShare(await joined, isValid, wait)
       if (share.result) return share.result
@@ -4758,10 +4710,6 @@ class Client {
       const request = requests(nodeWait)[node.index]
       if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background
-      if (isOrphan()) {
-        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
-        throw Object.assign(error, { uncertain, fromNode: true })
-      }
       let result
       try {
         this.#batches.inFlight++
@@ -8068,4 +8016,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.965feaf94582dbb4')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.ad35ed90909275fe')] ??= module.exports

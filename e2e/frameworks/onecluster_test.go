@@ -199,25 +199,18 @@ func TestRestoreAndRecover(t *testing.T) {
 	later.pay(1, true)
 }
 
-// TestNewDeveloperNode replaces a single node on loopback while operations run. The new node issues their tokens again,
-// to retries. The first attempts must not complete those reservations.
+// TestNewDeveloperNode replaces a single node on loopback with an empty one, which would run the orders again.
 func TestNewDeveloperNode(t *testing.T) {
 	t.Parallel()
 	c := ownCluster(t, 1)
 	orders := startCallers(t, c.URLs()...)
-	var firsts, retries []held
-	for _, o := range orders {
-		firsts = append(firsts, o.begin(request{}, charging))
-	}
+	orders.pay(1, false)
 	rebuild(t, c, c.Nodes[0])
-	for _, o := range orders {
-		retries = append(retries, o.begin(request{}, charging))
+	for i, got := range orders.sendAll() {
+		orders[i].wantProblem(got, http.StatusServiceUnavailable, "unavailable")
+		orders[i].wantCharges(1)
 	}
-	for i, o := range orders {
-		o.wantProblem(firsts[i].finish(), http.StatusGatewayTimeout, "outcome_unknown")
-		o.wantReceipt(retries[i].finish(), 2, false)
-	}
-	orders.pay(2, true)
+	orders.wantLog("restart the caller")
 }
 
 // balancers are the commands and the configurations of load balancers that use round robin.

@@ -73,19 +73,14 @@ func (s Sightings) First() string {
 	return only(ids)
 }
 
-// Next returns the cluster that replaces current, which no longer responds, or "" if there is none. local means that
-// current is a developer's single node.
-func (s Sightings) Next(current string, local bool) string {
-	ids := s.clusters(func(id wire.Identity) bool { return MayReplace(id, current, local) })
+// Next returns the cluster that replaces current, which no longer responds, or "" if there is none. Only a restore or a
+// recovery of current qualifies, because no other cluster has its keys.
+func (s Sightings) Next(current string) string {
+	ids := s.clusters(func(id wire.Identity) bool { return wire.Descends(id.Cluster, current) })
 	if len(ids) > 1 {
-		ids = s.clusters(func(id wire.Identity) bool { return MayReplace(id, current, local) && s.hasMajority(id) })
+		ids = s.clusters(func(id wire.Identity) bool { return wire.Descends(id.Cluster, current) && s.hasMajority(id) })
 	}
 	return only(ids)
-}
-
-// MayReplace reports whether a caller may switch to the cluster of id once current no longer responds.
-func MayReplace(id wire.Identity, current string, local bool) bool {
-	return wire.Descends(id.Cluster, current) || local && id.Members == 1 && !wire.Descends(current, id.Cluster)
 }
 
 func only(ids []string) string {

@@ -17,7 +17,6 @@ const silence = 2000 // for which a client looks for its cluster before it switc
 // balancer, and leave the other nodes to the calls.
 const calmTime = 5000
 const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
-const maxHeld = 10_000 // reservations that a client remembers
 
 /** Binding ties a client to one cluster. send sends a request to a node once. */
 class Binding {
@@ -29,9 +28,6 @@ class Binding {
   #addresses
   #heard = [] // the refusals since the last survey, by address
   #survey // the running one, which all calls share
-  // A developer's new node issues the same tokens as its predecessor did.
-  #held = new Set() // the open reservations on such a node
-  #orphans = new Set() // those that were open when the node was replaced
 
   constructor(nodes, pin, log, send) {
     if (pin && !isClusterID(pin)) {
@@ -41,7 +37,6 @@ class Binding {
     this.#cluster = pin || undefined
     this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
     this.names = nodes.map(({ host, port }) => `${host}:${port}`)
-    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
     Object.assign(this, { isPinned: Boolean(pin), log, send })
   }
 
@@ -55,11 +50,6 @@ class Binding {
     return this.names.length === 1 && this.#members > 1
   }
 
-  /** @returns {boolean} whether the cluster is a developer's single node */
-  get #isLocal() {
-    return this.isLoopback && this.#members === 1 && !this.isPinned
-  }
-
   /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
   bind() {
     return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
@@ -68,7 +58,7 @@ class Binding {
   /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
   rebind(index, { named, identity }) {
     if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
-    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
+    if (this.#cluster && !descends(identity.cluster, this.#cluster)) return
     this.#heard[index] = identity
     return this.#startSurvey()
   }
@@ -101,22 +91,10 @@ class Binding {
     return isForeign && !enforces
   }
 
-  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
-  hold(reservation) {
-    if (this.#orphans.has(reservation)) return false
-    if (this.#isLocal) addBounded(this.#held, reservation)
-    return true
-  }
-
-  /** Forgets a reservation that was completed or released. */
-  drop(reservation) {
-    this.#held.delete(reservation)
-  }
-
   #refusal(named, identity, unsent) {
     const found = `the node is in cluster ${identity.cluster}`
     let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
-      'or restart the caller if its cluster is gone for good'
+      'or restart the caller if its cluster is gone for good, as after a restart of onced dev'
     if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
     if (named === unknownCluster) error = 'the node is starting'
     if (!identity.cluster) error = 'the node has not found its cluster yet'
@@ -215,13 +193,9 @@ class Binding {
       }
       return seen
     }))
-    const next = nextCluster(sightings, current, this.#isLocal)
+    const next = nextCluster(sightings, current)
     if (!isSilent()) this.#calmUntil = performance.now() + calmTime
     if (!next || !isSilent()) return
-    if (!descends(next, current)) {
-      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
-      this.#held.clear()
-    }
     this.#use(next, sightings)
     this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
   }
@@ -241,11 +215,6 @@ function descends(cluster, old) {
   return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
 }
 
-/** Reports whether a client may switch to a cluster once the current one no longer responds. */
-function mayReplace({ cluster, members }, current, isLocal) {
-  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
-}
-
 /** Returns the cluster that a client starts with, or undefined if none or several qualify. */
 function firstCluster(sightings) {
   let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
@@ -253,9 +222,9 @@ function firstCluster(sightings) {
   return only(clusters)
 }
 
-/** Returns the cluster that replaces the current one, or undefined. */
-function nextCluster(sightings, current, isLocal) {
-  const qualifies = identity => mayReplace(identity, current, isLocal)
+/** Returns the cluster that was restored or recovered from the current one, or undefined. */
+function nextCluster(sightings, current) {
+  const qualifies = identity => descends(identity.cluster, current)
   return only(clustersIn(sightings, qualifies)) ??
     only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
 }
@@ -280,11 +249,4 @@ function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members },
   return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
 }
 
-/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
-const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
-
-function addBounded(set, value) {
-  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
-}
-
-module.exports = { Binding, addBounded, identityOf, probeTimeout, reservationOf, samples, unknownCluster }
+module.exports = { Binding, identityOf, probeTimeout, samples, unknownCluster }

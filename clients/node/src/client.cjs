@@ -8,7 +8,7 @@ const { scheduler } = require('node:timers/promises')
 const { accountOf, apiFields, checkKey, completion, errorOf, parseObject, tenantOf } = require('./api.cjs')
 const { pollersOf } = require('./background.cjs')
 const { Batches, minBatchedTimeout, readShare } = require('./batches.cjs')
-const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
+const { Binding, identityOf, unknownCluster } = require('./binding.cjs')
 const { detached } = require('./detached.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
@@ -77,7 +77,7 @@ class Client {
     const maxWait = milliseconds('wait', wait)
     const fields = Object.assign(apiFields(options, notFields), subjectFields(readSubject(options)), { fingerprint, owner })
     const body = left => Object.assign(fields, { wait: `${left}ms` })
-    const { pays, lookup, operation, lease } = options
+    const { pays, lookup, lease } = options
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
@@ -86,12 +86,6 @@ class Client {
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)
       if (result.question) return result
-      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
-        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        const outcome = operation && 'unknown' // A release could drop a call that was promised to be stored.
-        await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
-        return await this.reserve(key, { ...options, scope, account, wait, fingerprint, owner: 'r' + owner })
-      }
       if (result.repeated && performance.now() - sent > milliseconds('lease', lease ?? '30s') / 2) {
         const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
         throw Object.assign(late, { uncertain: true })
@@ -105,26 +99,18 @@ class Client {
 
   /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
   complete(key, token, response, options) {
-    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
+    return this.#call(key, 'complete', () => ({ token, ...completion(response) }), options, undefined, { mayJoin: true })
   }
 
   /** Makes the key unused again, because nothing happened. */
   release(key, token, options) {
-    return this.#end(key, token, 'release', () => ({ token }), options)
-  }
-
-  async #end(key, token, name, body, options) {
-    const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held, mayJoin: true })
-    this.#binding.drop(held)
-    return result
+    return this.#call(key, 'release', () => ({ token }), options, undefined, { mayJoin: true })
   }
 
   /** Starts a new lease. */
   renew(key, token, { lease, timeout, ...options } = {}) {
     const body = () => ({ token, ...apiFields({ lease }) })
-    const held = reservationOf(key, token, options)
-    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout })
   }
 
   /** Returns the record of a key. */
@@ -189,7 +175,6 @@ class Client {
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
   lastRequests(key, call, body, options) {
-    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
     return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
   }
 
@@ -231,22 +216,21 @@ class Client {
   }
 
   /**
-   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
-   * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node.
+   * A call with the signal background ends with it, logs nothing, and does not
    * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
    * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
+    const { wait = 0, timeout = this.timeout, background, mayJoin, begins } = more
     let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
-    const isOrphan = () => held && !this.#binding.hold(held)
     const isHurried = begins && this.#outage.hurries(wait, timeout)
-    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && this.#batches.join(name, checkKey(key), body, options)
     if (joined) {
       const share = readShare(await joined, isValid, wait)
       if (share.result) return share.result
@@ -283,10 +267,6 @@ class Client {
       const request = requests(nodeWait)[node.index]
       if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background
-      if (isOrphan()) {
-        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
-        throw Object.assign(error, { uncertain, fromNode: true })
-      }
       let result
       try {
         this.#batches.inFlight++

@@ -7,6 +7,7 @@ const cancelTimeout = 60_000 // for canceling a reserve that failed
 const maxGrantAge = 1000 // of the last reserve or renew when the operation starts
 const navigationWait = 10_000 // the default of wait for a browser, which shows only the response to a second click
 const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
+const maxRemembered = 10_000 // values in a set that would otherwise grow forever
 
 const tryTimeout = 5000
 
@@ -29,6 +30,12 @@ function within(ms, promise, isBackground = false) {
   })
 }
 
+/** @type {(set: Set<string>, value: string) => void} adds a value, and drops the oldest one if the set is full */
+function addBounded(set, value) {
+  if (set.add(value).size > maxRemembered) set.delete(set.values().next().value)
+}
+
 module.exports = {
-  callTimeout, cancelTimeout, maxDecoded, maxGrantAge, navigationWait, recordTimeout, sleep, tryTimeout, within,
+  addBounded, callTimeout, cancelTimeout, maxDecoded, maxGrantAge, navigationWait, recordTimeout, sleep, tryTimeout,
+  within,
 }

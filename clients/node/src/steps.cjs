@@ -8,10 +8,9 @@
 'use strict'
 
 const { createHash } = require('node:crypto')
-const { addBounded } = require('./binding.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
-const { within } = require('./limits.cjs')
+const { addBounded, within } = require('./limits.cjs')
 const { Lookup, foundStep } = require('./lookups.cjs')
 const { noteError } = require('./nesting.cjs')
 const { Operation } = require('./operation.cjs')

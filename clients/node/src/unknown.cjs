@@ -1,7 +1,7 @@
 // Calls onUnknown.
 'use strict'
 
-const { addBounded } = require('./binding.cjs')
+const { addBounded } = require('./limits.cjs')
 
 /** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
 

@@ -53,6 +53,5 @@ async def _end_async(middleware: _Middleware, operation: Operation, recorder: _R
         if outcome == "executed":
             operation.end(*ending)
             fields = {"token": operation.token, "response": response}
-            first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target,
-                                               held=(middleware.scope or "", operation.key, operation.token))
+            first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target)
     return await _in_thread(middleware.end, operation, recorder, request, ending, _after=first)

@@ -45,10 +45,10 @@ class _Member:
     has_left = False  # No batch may send it anymore.
 
     def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, *, account: Any = None,
-                 wait: Any = 0, timeout: Any = 30, held: Any = None, quiet: bool = False) -> None:
+                 wait: Any = 0, timeout: Any = 30, quiet: bool = False) -> None:
         self.client, self.key, self.call = client, key, call
         self.fields, self.scope, self.account = fields, scope or "", account
-        self.may_wait, self.timeout, self.held = bool(wait), _seconds("timeout", timeout), held
+        self.may_wait, self.timeout = bool(wait), _seconds("timeout", timeout)
         self.began = time.monotonic()
 
     def wait(self) -> None:
@@ -80,7 +80,7 @@ class _Member:
             return None
         # Reserves never delay the calls of holders. A forked process lacks the thread that would send its parent's batch.
         lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
-        if not lane.enter(self) or self.held and not client._binding.hold(self.held):
+        if not lane.enter(self):
             return None
         tenant = None if self.account is None else tenant_of(_account_name(self.account, client.log))
         self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})

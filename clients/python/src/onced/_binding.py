@@ -33,7 +33,6 @@ _SILENCE = 2  # seconds for which a client looks for its cluster before it switc
 # balancer, and leave the other nodes to the calls.
 _CALM_TIME = 5
 _TRUST_TIME = 1  # seconds after the last response of a node that ignores the header; another one may take its address
-_MAX_HELD = 10_000  # reservations that a client remembers
 
 
 class _Identity(NamedTuple):
@@ -56,7 +55,7 @@ class _OtherCluster(OncedError):
             detail = f"{found}, but the cluster ID is set to {named}; correct the list of nodes or the ID"
         else:
             detail = (f"{found}, but this caller uses cluster {named}; correct the node or the list of nodes, "
-                      "or restart the caller if its cluster is gone for good")
+                      "or restart the caller if its cluster is gone for good, as after a restart of onced dev")
         super().__init__("unavailable", detail)
         self.named, self.identity, self.sent = named, identity, sent
 
@@ -69,24 +68,16 @@ class _Binding:
             raise ValueError(f"the cluster ID is {pin!r}; expected the 32 hexadecimal digits that onced status shows")
         self.nodes, self.log, self.client = client.nodes, client.log, weakref.ref(client)
         self.cluster, self.pinned = pin, bool(pin)
-        self.loopback = len(self.nodes) == 1 and bool(re.fullmatch(r"localhost|127(\.\d+){3}|::1", self.nodes[0].host))
         self.members = 0  # the largest number that the cluster or its predecessors have had
         self.mute = False  # The addresses respond, but name no cluster, like mocks.
         self.responses = 0  # that have named the cluster
         self.calm_until = 0.0
         self.heard: dict[_Node, _Identity] = {}  # the refusals since the last survey
         self.survey: tuple[int, Future] | None = None  # the running one, which all calls of its process share
-        # A developer's new node issues the same tokens as its predecessor did. These are sets with an order.
-        self.held: dict[tuple, None] = {}  # the open reservations on such a node
-        self.orphans: dict[tuple, None] = {}  # those that were open when the node was replaced
 
     def name(self) -> str:
         """Returns the value of the header Onced-Cluster."""
         return self.cluster or _UNKNOWN_CLUSTER
-
-    def is_local(self) -> bool:
-        """Reports whether the cluster is a developer's single node."""
-        return self.loopback and self.members == 1 and not self.pinned
 
     def bind(self, deadline: float) -> str | None:
         """Chooses a cluster before the first call. Returns why that is impossible, or None."""
@@ -96,7 +87,7 @@ class _Binding:
         """Reconsiders the choice after a node of another cluster has refused a call. The result is like bind's."""
         if self.pinned or not refusal.identity.members or time.monotonic() < self.calm_until:
             return None
-        if self.cluster and not _may_replace(refusal.identity, self.cluster, self.is_local()):
+        if self.cluster and not _descends(refusal.identity.cluster, self.cluster):
             return None
         return self.await_survey(refusal.named, {node: refusal.identity}, deadline)
 
@@ -248,11 +239,9 @@ class _Binding:
                 return None
             sightings.append(seen)
         with _shared(_binding_lock):
-            successor = _next_cluster(sightings, current, self.is_local())
+            successor = _next_cluster(sightings, current)
             if not successor or self.responses != responses:
                 return None
-            if not _descends(successor, current):
-                self.orphans, self.held = dict.fromkeys([*self.orphans, *self.held][-_MAX_HELD:]), {}
             self.use(successor, sightings)
         self.log.warning("the cluster %s no longer responds; switching to %s, which replaces it", current, successor)
         return None
@@ -260,22 +249,6 @@ class _Binding:
     def use(self, cluster: str, sightings: list[list[_Identity]]) -> None:
         sizes = [identity.members for seen in sightings for identity in seen if identity.cluster == cluster]
         self.cluster, self.members, self.heard = cluster, max([self.members, *sizes]), {}
-
-    def hold(self, reservation: tuple) -> bool:
-        """Remembers an open reservation. Returns False if it is one of a replaced node, or looks the same as one."""
-        with _shared(_binding_lock):
-            if reservation in self.orphans:
-                return False
-            if self.is_local():
-                self.held[reservation] = None
-                if len(self.held) > _MAX_HELD:
-                    del self.held[next(iter(self.held))]
-            return True
-
-    def drop(self, reservation: tuple) -> None:
-        """Forgets a reservation that was completed or released."""
-        with _shared(_binding_lock):
-            self.held.pop(reservation, None)
 
 
 def _binding_lock() -> Any:
@@ -293,12 +266,6 @@ def _descends(cluster: str, old: str) -> bool:
     return cluster.startswith((old[8:], old[16:], old[24:]))
 
 
-def _may_replace(identity: _Identity, current: str, local: bool) -> bool:
-    """Reports whether a client may switch to a cluster once the current one no longer responds."""
-    cluster = identity.cluster
-    return _descends(cluster, current) or local and identity.members == 1 and not _descends(current, cluster)
-
-
 def _first_cluster(sightings: list[list[_Identity]]) -> str:
     """Returns the cluster that a client starts with, or "" if none or several qualify."""
     seen = list(itertools.chain(*sightings))
@@ -306,9 +273,9 @@ def _first_cluster(sightings: list[list[_Identity]]) -> str:
                  or [one for one in seen if one.members >= len(sightings)])
 
 
-def _next_cluster(sightings: list[list[_Identity]], current: str, local: bool) -> str:
-    """Returns the cluster that replaces the current one, or ""."""
-    seen = [one for one in itertools.chain(*sightings) if _may_replace(one, current, local)]
+def _next_cluster(sightings: list[list[_Identity]], current: str) -> str:
+    """Returns the cluster that was restored or recovered from the current one, or ""."""
+    seen = [one for one in itertools.chain(*sightings) if _descends(one.cluster, current)]
     return _only(seen) or _only([one for one in seen if _has_majority(sightings, one)])
 
 

@@ -151,14 +151,6 @@ class Client:
         target = {"scope": scope, "account": account}
         try:
             reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, _ahead=_ahead, **target)
-            while (not reserved["replayed"] and "question" not in reserved
-                   and not self._binding.hold((scope or "", key, reserved.get("token")))):
-                # A holder on a replaced node has the same token. The next reservation gets another one.
-                # By its owner, a release keeps a named operation that was already pending.
-                holder = {"owner": fields["owner"]} if "operation" in fields else {"token": reserved["token"]}
-                self._post(key, "release", holder, "key", timeout=timeout, **target)
-                fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
-                reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
             if "question" in reserved:
                 raise _Asked(reserved["question"])
             if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
@@ -257,16 +249,12 @@ class Client:
                 **_with_label_fields(options, self.log)}
 
     def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
-        held = (options.get("scope") or "", key, token)
-        result = self._post(key, call, {"token": token, **fields}, member, held=held, **options)
-        if call != "renew":
-            self._binding.drop(held)
-        return result
+        return self._post(key, call, {"token": token, **fields}, member, **options)
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False,
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, quiet=False,
               began=None, uncertain=False, begins=False, may_withhold_wait=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
+        A quiet call leaves its failures to the caller. uncertain
         says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
         With may_withhold_wait, a load balancer gets the wait only after a node has said that the key is busy, because a
         probe can reach another node than the try."""
@@ -309,8 +297,6 @@ class Client:
                 waiting = 0
             sent = False
             named = headers["Onced-Cluster"] = binding.name()
-            if held and not binding.hold(held):
-                raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
                 body = fields and _encode_fields({**fields, "wait": waiting})
                 limit = min(max(left, 0.05), _TRY_TIMEOUT)

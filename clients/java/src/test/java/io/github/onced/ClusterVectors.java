@@ -30,11 +30,9 @@ final class ClusterVectors {
         return Vectors.start("clusters.json", ClusterVectors::applies, 30, vector -> new Scenario().run(vector));
     }
 
-    /** The library requires nodes that check Onced-Cluster, and never follows a developer's node to a new cluster. */
+    /** The library requires nodes that check Onced-Cluster. */
     private static boolean applies(JsonNode vector) {
-        List<String> chosen = vector.get("steps").valueStream().map(step -> step.get("cluster").asText()).toList();
-        return Collections.disjoint(vector.findValuesAsText("kind"), List.of("old", "mute"))
-                && !chosen.containsAll(List.of("a", "b"));
+        return Collections.disjoint(vector.findValuesAsText("kind"), List.of("old", "mute"));
     }
 
     private static final class Scenario {
