@@ -309,6 +309,12 @@ function accountOf(value) {
   throw new TypeError(`onced: the account is ${flaw}; expected an ID, such as a string or a number`)
 }
 
+/** @type {(value: unknown) => string | undefined} is like accountOf, but knows the texts that a missing ID turns into */
+function customerOf(value) {
+  const account = accountOf(value) ?? ''
+  return /^(\s*|undefined|null)$/.test(account) ? undefined : account
+}
+
 /**
  * Returns why a value cannot identify an account or an operation, or undefined if it can.
  * @param {any} value
@@ -4297,8 +4303,8 @@ function callerOf(options) {
   if (!isPlainObject(options) || Object.keys(options).some(name => name !== 'account')) {
     throw new TypeError('onced: the third argument of a named operation must be { account }, without other options')
   }
-  const account = accountOf(options.account)
-  if (account && !/^(\s*|undefined|null)$/.test(account)) return account
+  const account = customerOf(options.account)
+  if (account) return account
   throw new OncedError('unauthenticated', 'the request does not belong to an account')
 }
 
@@ -4413,16 +4419,21 @@ const registeredAs = Symbol.for('onced.lookup')
  * @param {Backend} client
  * @param {string} key
  * @param {(reservation: object) => unknown} fn
- * @param {{ request?: unknown, account?: unknown }} options
+ * @param {{ request?: unknown, account?: unknown }} given
  * @returns {Promise<unknown>}
  */
-async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
+async function performOnce(client, key, fn, given = {}) {
   checkFunction('once', fn)
+  const { request = null, account: customer, ...options } = given
+  const account = customerOf(customer)
+  if ('account' in given && !account) {
+    throw new OncedError('unauthenticated', 'the account is empty; if the work belongs to no account, omit the option')
+  }
   const settings = readOperationOptions(options, onceOptions)
   warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
-  const payment = pays && new Payment(pays, accountOf(account), client.log)
+  const payment = pays && new Payment(pays, account, client.log)
   if (settings.lookup) {
     const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
@@ -4437,7 +4448,7 @@ async function performOnce(client, key, fn, { request = null, account, ...option
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  const id = { key, account: accountOf(account), subject, payment, ...identifyValue(request) }
+  const id = { key, account, subject, payment, ...identifyValue(request) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
   return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))
@@ -7001,7 +7012,7 @@ function recordedRoute(call) {
  * @returns {string | undefined} undefined if all callers share their keys
  */
 function requireAccount(value, settings) {
-  const account = settings.account && accountOf(value)
+  const account = settings.account && customerOf(value)
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   return account
 }
@@ -7774,6 +7785,7 @@ function setUp(options) {
   settings.rules = readRules(settings)
   if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
   checkOptions(settings)
+  if (settings.account === 'shared') settings.account = undefined
   const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
   const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
   const log = settings.log = options?.log ?? client.log
@@ -7791,7 +7803,7 @@ function setUp(options) {
 }
 
 /** @param {any} settings */
-function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
+function checkOptions({ account, client, nodes, token, clusterId, lookup, lookupName }) {
   const [, flaw] = [
     [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
     [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
@@ -7799,6 +7811,9 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
     [lookupName !== undefined && !lookup, 'lookupName requires lookup'],
     [lookup && lookupName === undefined, 'lookup requires lookupName, a name that all instances of this service share ' +
       "and that nothing else in the cluster uses, such as 'shop/charge'"],
+    [!account, "account is required. Set it to a function that returns the customer's ID, as in req => req.user?.id, or to " +
+      "'shared' if all callers may get each other's responses. 'shared' still finds the keys that were stored without " +
+      'this option. A function hides them, so switch to one only while no client is retrying'],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
 }
@@ -7837,8 +7852,6 @@ function onced(options) {
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
-  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
-  if (settings.account === 'shared') settings.account = undefined
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
@@ -7858,7 +7871,6 @@ function onced(options) {
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
     if (applies) [call.req, call.res].forEach(expectNewProperties)
-    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
@@ -7888,24 +7900,6 @@ async function passInner(call, settings) {
 function appliesTo(call, settings) {
   if (isSafe(call.req)) return false
   return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
-}
-
-const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
-
-/**
- * Logs a warning if a request has credentials. Reports whether it has.
- * @param {http.IncomingMessage} req
- * @param {{ warn(message: string): void }} log
- * @returns {boolean}
- */
-function warnOfSharedKeys(req, log) {
-  const name = Object.keys(req.headers).find(name => credentials.test(name))
-  if (!name) return false
-  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
-    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
-    'when no client retries: earlier keys are not found afterward. ' +
-    "If callers share their keys on purpose, set account: 'shared'.")
-  return true
 }
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
@@ -8016,4 +8010,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.ad35ed90909275fe')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.d756dda7b8bedd3e')] ??= module.exports

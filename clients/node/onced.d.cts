@@ -258,12 +258,11 @@ export interface MiddlewareOptions<Request = any>
    */
   lookupName?: string
   /**
-   * Returns the account that a request belongs to, from your authentication. Accounts do not share keys. Without this
-   * function, all clients share one account: a client that knows the key of another one, and sends the same request,
-   * gets its response. The token needs the role `gateway`. If the function returns nothing, the request gets a 401.
-   * `"shared"` says that all clients share their keys on purpose. Otherwise, a request with credentials logs a warning.
+   * Returns the account that a request belongs to, from your authentication. Accounts do not share keys. The token needs
+   * the role `gateway`. If the function returns nothing, the request gets a 401. With `"shared"`, a client that knows the
+   * key of another one, and sends the same request, gets its response.
    */
-  account?: 'shared' | ((request: Request) => Account | null | undefined | Promise<Account | null | undefined>)
+  account: 'shared' | ((request: Request) => Account | null | undefined | Promise<Account | null | undefined>)
   /**
    * Returns the ID of a request's operation, such as a form field or the ID of a webhook's event. It replaces the header
    * `Idempotency-Key`. If no body parser has run, the request's `body` is its JSON, the text fields of its form, or a
@@ -306,7 +305,7 @@ export type Middleware = (request: any, response: any, next?: any) => any
  * Without the header, an error that the handler throws never frees the key. It is stored if it becomes a result, such as 402 or
  * 404, unless it is from a call that may have had an effect. Otherwise, the outcome is unknown.
  */
-export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware & {
+export function onced<Request = any>(options: MiddlewareOptions<Request>): Middleware & {
   /** Stops the background lookups, and closes the client unless it is the option `client`. */
   close(): Promise<void>
 }
@@ -434,6 +433,7 @@ export class Client {
     key: string,
     fn: (reservation: OperationReservation) => Result | Promise<Result>,
     options?: OperationOptions & RecoveryOptions<Result> & LabelOptions & DeclineOptions<Result> & {
+      /** An empty value is refused with `unauthenticated`. Omit the option if the work belongs to no account. */
       account?: Account
       pays?: Pays
       /** The longest time that `fn` can take. Its signal is then aborted, but the call waits for it. Default: none. */

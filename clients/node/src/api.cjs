@@ -29,6 +29,12 @@ function accountOf(value) {
   throw new TypeError(`onced: the account is ${flaw}; expected an ID, such as a string or a number`)
 }
 
+/** @type {(value: unknown) => string | undefined} is like accountOf, but knows the texts that a missing ID turns into */
+function customerOf(value) {
+  const account = accountOf(value) ?? ''
+  return /^(\s*|undefined|null)$/.test(account) ? undefined : account
+}
+
 /**
  * Returns why a value cannot identify an account or an operation, or undefined if it can.
  * @param {any} value
@@ -108,4 +114,4 @@ function parseObject(bytes) {
 
 const titleCase = memoize(name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase()))
 
-module.exports = { accountOf, apiFields, bytesOf, checkKey, completion, errorOf, flawOf, parseObject, tenantOf, titleCase }
+module.exports = { accountOf, apiFields, bytesOf, checkKey, completion, customerOf, errorOf, flawOf, parseObject, tenantOf, titleCase }

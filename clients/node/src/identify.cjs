@@ -1,7 +1,7 @@
 // Step 1 of a protected request: determines what it is about.
 'use strict'
 
-const { accountOf } = require('./api.cjs')
+const { customerOf } = require('./api.cjs')
 const { isProtected, needsKey } = require('./call.cjs')
 const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
@@ -68,7 +68,7 @@ function recordedRoute(call) {
  * @returns {string | undefined} undefined if all callers share their keys
  */
 function requireAccount(value, settings) {
-  const account = settings.account && accountOf(value)
+  const account = settings.account && customerOf(value)
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   return account
 }

@@ -31,8 +31,6 @@ function onced(options) {
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
-  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
-  if (settings.account === 'shared') settings.account = undefined
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
@@ -52,7 +50,6 @@ function onced(options) {
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
     if (applies) [call.req, call.res].forEach(expectNewProperties)
-    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
@@ -82,24 +79,6 @@ async function passInner(call, settings) {
 function appliesTo(call, settings) {
   if (isSafe(call.req)) return false
   return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
-}
-
-const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
-
-/**
- * Logs a warning if a request has credentials. Reports whether it has.
- * @param {http.IncomingMessage} req
- * @param {{ warn(message: string): void }} log
- * @returns {boolean}
- */
-function warnOfSharedKeys(req, log) {
-  const name = Object.keys(req.headers).find(name => credentials.test(name))
-  if (!name) return false
-  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
-    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
-    'when no client retries: earlier keys are not found afterward. ' +
-    "If callers share their keys on purpose, set account: 'shared'.")
-  return true
 }
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */

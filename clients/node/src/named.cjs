@@ -1,7 +1,7 @@
 // Client.operation: checks the options and the calls of a named operation, and starts its attempts.
 'use strict'
 
-const { accountOf } = require('./api.cjs')
+const { customerOf } = require('./api.cjs')
 const { Attempt, logCall } = require('./attempt.cjs')
 const { joinShutdown, registerResumes, servingFor } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
@@ -47,8 +47,8 @@ function callerOf(options) {
   if (!isPlainObject(options) || Object.keys(options).some(name => name !== 'account')) {
     throw new TypeError('onced: the third argument of a named operation must be { account }, without other options')
   }
-  const account = accountOf(options.account)
-  if (account && !/^(\s*|undefined|null)$/.test(account)) return account
+  const account = customerOf(options.account)
+  if (account) return account
   throw new OncedError('unauthenticated', 'the request does not belong to an account')
 }
 

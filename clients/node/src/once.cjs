@@ -1,8 +1,9 @@
 // Client.once and Client.lookup.
 'use strict'
 
-const { accountOf } = require('./api.cjs')
+const { customerOf } = require('./api.cjs')
 const { register } = require('./background.cjs')
+const { OncedError } = require('./errors.cjs')
 const { readOperationOptions } = require('./features.cjs')
 const { Lookup } = require('./lookups.cjs')
 const { noteError } = require('./nesting.cjs')
@@ -27,16 +28,21 @@ const registeredAs = Symbol.for('onced.lookup')
  * @param {Backend} client
  * @param {string} key
  * @param {(reservation: object) => unknown} fn
- * @param {{ request?: unknown, account?: unknown }} options
+ * @param {{ request?: unknown, account?: unknown }} given
  * @returns {Promise<unknown>}
  */
-async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
+async function performOnce(client, key, fn, given = {}) {
   checkFunction('once', fn)
+  const { request = null, account: customer, ...options } = given
+  const account = customerOf(customer)
+  if ('account' in given && !account) {
+    throw new OncedError('unauthenticated', 'the account is empty; if the work belongs to no account, omit the option')
+  }
   const settings = readOperationOptions(options, onceOptions)
   warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
-  const payment = pays && new Payment(pays, accountOf(account), client.log)
+  const payment = pays && new Payment(pays, account, client.log)
   if (settings.lookup) {
     const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
@@ -51,7 +57,7 @@ async function performOnce(client, key, fn, { request = null, account, ...option
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  const id = { key, account: accountOf(account), subject, payment, ...identifyValue(request) }
+  const id = { key, account, subject, payment, ...identifyValue(request) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
   return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))

@@ -25,6 +25,7 @@ function setUp(options) {
   settings.rules = readRules(settings)
   if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
   checkOptions(settings)
+  if (settings.account === 'shared') settings.account = undefined
   const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
   const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
   const log = settings.log = options?.log ?? client.log
@@ -42,7 +43,7 @@ function setUp(options) {
 }
 
 /** @param {any} settings */
-function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
+function checkOptions({ account, client, nodes, token, clusterId, lookup, lookupName }) {
   const [, flaw] = [
     [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
     [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
@@ -50,6 +51,9 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
     [lookupName !== undefined && !lookup, 'lookupName requires lookup'],
     [lookup && lookupName === undefined, 'lookup requires lookupName, a name that all instances of this service share ' +
       "and that nothing else in the cluster uses, such as 'shop/charge'"],
+    [!account, "account is required. Set it to a function that returns the customer's ID, as in req => req.user?.id, or to " +
+      "'shared' if all callers may get each other's responses. 'shared' still finds the keys that were stored without " +
+      'this option. A function hides them, so switch to one only while no client is retrying'],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
 }

@@ -80,7 +80,7 @@ test('durations have the spellings of the settings', { timeout }, async () => {
     assert.equal(Date.parse(record.expires_at) - Date.parse(record.completed_at), want, retention)
   }
   for (const retention of ['30', '1M', '1y', '1,5h', '1h30', 'h', '', '-1h', '1h!', '1constructor']) {
-    assert.throws(() => onced({ retention }), /expected a duration/, retention)
+    assert.throws(() => onced({ account: 'shared', retention }), /expected a duration/, retention)
   }
 })
 

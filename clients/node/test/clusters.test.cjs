@@ -64,6 +64,6 @@ test('the cluster ID comes from the option or from the environment', t => {
   assert.equal(new Client().clusterId, ids.a)
   assert.equal(new Client({ clusterId: ids.b }).clusterId, ids.b)
   for (const clusterId of ['production', ids.a.toUpperCase(), 7]) {
-    assert.throws(() => onced({ clusterId }), /32 hexadecimal digits/)
+    assert.throws(() => onced({ account: 'shared', clusterId }), /32 hexadecimal digits/)
   }
 })

@@ -209,7 +209,7 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
 
     for (const steps of [false, true]) {
       withBoth(`the middleware advises ${retry} after a failed ${steps ? 'step' : 'handler'}`, async ({ client, scope }, t) => {
-        const protect = onced({ client, scope, log: client.log, timeout: '30s', ...steps ? { steps } : lookup && { lookup, lookupName: scope } })
+        const protect = onced({ account: 'shared', client, scope, log: client.log, timeout: '30s', ...steps ? { steps } : lookup && { lookup, lookupName: scope } })
         t.after(protect.close)
         const app = optional('express')().set('env', 'test').use(protect, req => steps ? req.onced.step('charge', () => fail(), { lookup }) : fail())
         const { url } = await listen(app, t)

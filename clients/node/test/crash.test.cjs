@@ -98,7 +98,7 @@ describe('processes', { concurrency: true, timeout: 180_000 }, () => {
     const key = randomUUID()
     const proxy = await delayNode(t, node, 'complete')
     const program = runProgram(`
-      const protect = onced({ nodes: '${proxy.url}' })
+      const protect = onced({ account: 'shared', nodes: '${proxy.url}' })
       const server = require('node:http').createServer((req, res) => protect(req, res, () => res.writeHead(500).end()))
       server.listen(0, '127.0.0.1', () => {
         require('node:http').request({ host: '127.0.0.1', port: server.address().port, method: 'POST', headers: { 'Idempotency-Key': '${key}' } }).end()
@@ -119,7 +119,7 @@ describe('processes', { concurrency: true, timeout: 180_000 }, () => {
       }, t)
       // While standard input is open, the process stays.
       program = runProgram(`
-        onced({ nodes: '${hanging.url}', timeout: '1s', lookupName: 'shop', lookup: () => null })
+        onced({ account: 'shared', nodes: '${hanging.url}', timeout: '1s', lookupName: 'shop', lookup: () => null })
         process.stdin.resume().on('close', () => setImmediate(() => {
           console.log(process.getActiveResourcesInfo().filter(name => /TCP|Timeout/.test(name)).join())
         }))`)

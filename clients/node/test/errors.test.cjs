@@ -20,7 +20,7 @@ before(async () => {
 })
 after(() => node.stop())
 
-const protect = () => onced({ nodes: node.url, log: { warn() {}, error() {} } })
+const protect = () => onced({ account: 'shared', nodes: node.url, log: { warn() {}, error() {} } })
 const fail = error => () => { throw error }
 const reject = error => () => Promise.reject(error)
 const statusOf = error => error.statusCode ?? error.status

@@ -23,7 +23,7 @@ before(async () => {
 after(() => node.stop())
 
 const log = { warn() {}, error() {} }
-const protect = options => onced({ nodes: node.url, log, ...options })
+const protect = options => onced({ account: 'shared', nodes: node.url, log, ...options })
 const stateOf = key => readState(client, key)
 
 /** Sends a request twice, and expects the same body from one run of the handler. Returns the first response. */

@@ -24,7 +24,7 @@ after(async () => {
 
 const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode && 'not in this run: needs Node.js 20' }
 const labels = (_, { order }) => ({ order })
-const guard = options => onced({ client, labels, oncePer: 'order', ...options })
+const guard = options => onced({ account: 'shared', client, labels, oncePer: 'order', ...options })
 const routes = Object.fromEntries(['pay', 'refund'].map(name => [`POST /orders/:order/${name}`, { labels, oncePer: 'order' }]))
 
 /** Sends a path as it is, with a new key. Returns the name of the guard if the request has run, and otherwise the code. */
@@ -108,13 +108,13 @@ for (const name of ['express4', 'express']) {
   })
 
   test(`${name}: app.use with routes`, withPackages, async t => {
-    const app = await listen(optional(name)().use('/orders', onced({ client, routes })).post('/orders/:order/:action', end), t)
+    const app = await listen(optional(name)().use('/orders', onced({ account: 'shared', client, routes })).post('/orders/:order/:action', end), t)
     await checkSpellings(app, payment, ...spellings, '/orders/ORDER/%70ay', '/orders\\ORDER/pay#', 'http://localhost/orders/ORDER/pay')
     assert.equal(await attempt(app, '/orders/7/note'), 'no guard')
   })
 
   test(`${name}: a guard behind another middleware refuses`, withPackages, async t => {
-    const app = await listen(withRoutes(optional(name)().use(onced({ client })), '/orders/:order'), t)
+    const app = await listen(withRoutes(optional(name)().use(onced({ account: 'shared', client })), '/orders/:order'), t)
     assert.equal(await attempt(app, '/orders/7/pay'), 'unavailable')
     assert.match(errors.at(-1), /the guard would have no effect/)
   })
@@ -143,7 +143,7 @@ for (const isGlobal of [false, true]) {
 }
 
 test('Fastify: a global hook with routes', withRecentNode, async t => {
-  const app = optional('fastify')({ routerOptions: { useSemicolonDelimiter: true } }).addHook('onRequest', onced({ client, routes }))
+  const app = optional('fastify')({ routerOptions: { useSemicolonDelimiter: true } }).addHook('onRequest', onced({ account: 'shared', client, routes }))
   for (const name of ['pay', 'refund']) app.post(`/orders/:id/${name}`, async () => 'done')
   await checkSpellings(await listenFastify(app, t), payment, '/orders/ORDER/pay', '/orders/ORDER/pay;a=1')
 })
@@ -169,7 +169,7 @@ for (const [name, create] of [['@koa/router', newRouter], ['@koa/router 13', () 
 }
 
 test('Koa: app.use with routes', withPackages, async t => {
-  const app = newKoa().use(onced({ client, routes })).use(newRouter().post('/orders/:order/:action', done).routes())
+  const app = newKoa().use(onced({ account: 'shared', client, routes })).use(newRouter().post('/orders/:order/:action', done).routes())
   await checkSpellings(await listen(app.callback(), t), payment, ...spellings)
 })
 
@@ -194,20 +194,20 @@ const prefixed = {
 for (const [name, start] of Object.entries(prefixed)) {
   test(`${name}: routes without the prefix match, and need a name`, withRecentNode, async t => {
     const path = `/shops/a/orders/${randomUUID()}/pay`
-    await checkNeedsName(await start(onced({ client, routes }), t), path)
-    const app = await start(onced({ client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } }), t)
+    await checkNeedsName(await start(onced({ account: 'shared', client, routes }), t), path)
+    const app = await start(onced({ account: 'shared', client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } }), t)
     assert.deepEqual([await attempt(app, path), await attempt(app, path)], ['payment', 'guard_already_done'])
   })
 
   test(`${name}: the whole path comes first`, withRecentNode, async t => {
     const both = { [`POST ${pay}`]: { labels }, [`POST /shops/a${pay}`]: { labels, oncePer: 'order' } }
-    const app = await start(onced({ client, routes: both }), t)
+    const app = await start(onced({ account: 'shared', client, routes: both }), t)
     assert.equal(await attempt(app, `/shops/a/orders/${randomUUID()}/pay`), 'POST /shops/a/orders/{}/pay')
   })
 }
 
 test('Fastify: a template that fits two routes', withRecentNode, async t => {
-  const once = onced({ client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } })
+  const once = onced({ account: 'shared', client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } })
   const addRoute = app => app.post(pay, async () => 'done')
   const [app, path] = [await fastifyWith(addRoute(optional('fastify')().addHook('onRequest', once)), t, addRoute), `/orders/${randomUUID()}/pay`]
   assert.deepEqual([await attempt(app, path), await attempt(app, '/shops/a' + path)], ['payment', 'unavailable'])
@@ -249,13 +249,13 @@ test('Nest: templates that are not certain', withRecentNode, async t => {
 
 for (const platform of ['express', 'fastify']) {
   test(`Nest on ${platform}: routes`, withRecentNode, async t => {
-    const app = await startNest(t, platform, (consumer, Orders) => consumer.apply(onced({ client, routes })).forRoutes(Orders))
+    const app = await startNest(t, platform, (consumer, Orders) => consumer.apply(onced({ account: 'shared', client, routes })).forRoutes(Orders))
     await checkSpellings(app, payment, ...platform === 'express' ? spellings : ['/orders/ORDER/pay', '/orders/ORDER/%70ay?a=1'])
   })
 }
 
 test('plain http', async t => {
   const start = protect => listen((req, res) => protect(req, res, () => res.end()), t)
-  await checkSpellings(await start(onced({ client, routes })), payment, ...spellings, '/a/../orders/ORDER/pay')
+  await checkSpellings(await start(onced({ account: 'shared', client, routes })), payment, ...spellings, '/a/../orders/ORDER/pay')
   await checkNeedsName(await start(guard()), '/orders/7/pay')
 })

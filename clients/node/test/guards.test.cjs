@@ -27,7 +27,7 @@ after(async () => {
 
 const patient = { timeout: 60_000 }
 const oncePer = { label: 'order', name: 'payment' }
-const guard = options => onced({ client, labels: req => ({ order: req.headers.order }), oncePer, ...options })
+const guard = options => onced({ account: 'shared', client, labels: req => ({ order: req.headers.order }), oncePer, ...options })
 const serve = (t, protect, handler) => listen((req, res) => protect(req, res, () => handler(req, res)), t)
 const pay = ({ url }, order, key = randomUUID(), headers = {}) => send(url, charge(key, '{}', { order, ...headers }))
 const ids = () => [randomUUID(), randomUUID(), randomUUID()]
@@ -85,7 +85,7 @@ for (const { name, start, ownError } of frameworks) {
       const options = { labels: { order }, oneAtATime: { label: 'order', name: 'refund' } }
       const { token } = await client.reserve(other, options)
       const handler = () => client.once(order, () => ({}), options)
-      const app = await start(t, { protect: onced({ client, steps }), handler, onError: () => 400 })
+      const app = await start(t, { protect: onced({ account: 'shared', client, steps }), handler, onError: () => 400 })
       // Without steps, the handler may have done something before its call.
       assert.equal(summary(await pay(app, order, key)), steps ? 'guard_in_progress' : 'outcome_unknown')
       assert.equal(await readState(client, key), steps ? 'key_not_found' : 'unknown')
@@ -143,12 +143,12 @@ test('a mark that adds nothing to its status is not sent, and not stored without
   const [order, key, other] = ids()
   const guarded = await serve(t, guard(), obey)
   for (let i = 0; i < 2; i++) assert.equal(header(await pay(guarded, order, other, { mark: 'executed' }), 'onced-outcome'), undefined)
-  await pay(await serve(t, onced({ client }), obey), order, key, { mark: 'executed' })
+  await pay(await serve(t, onced({ account: 'shared', client }), obey), order, key, { mark: 'executed' })
   assert.deepEqual((await client.get(key)).response.headers ?? [], [])
 })
 
 test('the mark executed passes an inner middleware, also in its replay', async t => {
-  const inner = onced({ client, key: req => req.headers.id })
+  const inner = onced({ account: 'shared', client, key: req => req.headers.id })
   const app = await serve(t, guard(), (req, res) => inner(req, res, () => obey(req, res)))
   const [first, second, id] = ids()
   for (const order of [first, second]) {
@@ -158,7 +158,7 @@ test('the mark executed passes an inner middleware, also in its replay', async t
 })
 
 test('an inner response that was not kept is no decline', async t => {
-  const inner = onced({ client, key: req => req.headers.id, maxResponse: 1 })
+  const inner = onced({ account: 'shared', client, key: req => req.headers.id, maxResponse: 1 })
   const app = await serve(t, guard(), (req, res) => inner(req, res, () => obey(req, res)))
   const [first, second, id] = ids()
   await pay(app, first, randomUUID(), { id })
@@ -229,7 +229,7 @@ test('a guard rejects requests without a key or a value', async t => {
 })
 
 test('a decline reaches a guard in front of the service', async t => {
-  const [app, key] = [await serve(t, onced({ client }), obey), randomUUID()]
+  const [app, key] = [await serve(t, onced({ account: 'shared', client }), obey), randomUUID()]
   for (const replayed of ['false', 'true']) {
     const response = await pay(app, '7', key, { status: 200, mark: 'declined' })
     assert.deepEqual([header(response, 'idempotency-replayed'), header(response, 'onced-outcome')], [replayed, 'declined'])
@@ -268,7 +268,7 @@ test('mistakes in labels fail only a request with a guard', async t => {
   const many = Object.fromEntries([...'abcdefghi', '?'].map(name => [name, 1]))
   for (const [labels, guarded] of [[() => assert.fail('broken'), 'unavailable'], [() => 'A-1', 'unavailable'], [() => ({ ...many, order: randomUUID() }), 201]]) {
     const warnings = []
-    const app = await serve(t, onced({ client, labels, log: { ...log, warn: message => warnings.push(message) } }), obey)
+    const app = await serve(t, onced({ account: 'shared', client, labels, log: { ...log, warn: message => warnings.push(message) } }), obey)
     for (let i = 0; i < 2; i++) assert.equal(summary(await pay(app, 'A-1')), 201)
     assert.ok(warnings.length > 0 && new Set(warnings).size === warnings.length, String(warnings))
     assert.equal(summary(await pay(await serve(t, guard({ labels }), obey), 'A-1')), guarded)
@@ -291,7 +291,7 @@ test('mistakes in the options are refused at once', async () => {
     [{ routes: { 'POST /orders/{order}': { labels } } }, /expected a method/],
     [{ routes: { 'POST /pay': { labels, once_per: 'order' } } }, /no option once_per/],
   ]) {
-    assert.throws(() => onced({ client, ...options }), message)
+    assert.throws(() => onced({ account: 'shared', client, ...options }), message)
   }
   const memory = new MemoryClient()
   const lookup = memory.lookup('charges', () => null)
@@ -395,7 +395,7 @@ test('the examples for Express in the README charge once', withPackages, async t
   assert.equal(examples.length, 3)
   for (const code of examples.slice(1)) {
     const app = optional('express')()
-    new Function('app', 'onced', 'handler', 'account', 'lookup', code)(app, options => onced({ client, ...options }), obey, () => 1, () => 'unpaid')
+    new Function('app', 'onced', 'handler', 'account', 'lookup', code)(app, options => onced({ account: 'shared', client, ...options }), obey, () => 1, () => 'unpaid')
     const { url } = await listen(app, t)
     const path = `/orders/${randomUUID()}/pay`
     for (const expected of [201, 'guard_already_done']) assert.equal(summary(await send(url, { ...charge(randomUUID()), path })), expected)

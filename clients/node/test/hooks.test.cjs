@@ -39,7 +39,7 @@ const frameworksIn = messages => messages.flatMap(message => /cannot see the err
 /** Returns a middleware, and a function that returns the frameworks that it has warned of. */
 function protect(t, options) {
   const messages = []
-  const middleware = onced({ client, log: { warn: message => messages.push(message), error() {} }, ...options })
+  const middleware = onced({ account: 'shared', client, log: { warn: message => messages.push(message), error() {} }, ...options })
   t.after(() => middleware.close())
   return [middleware, () => frameworksIn(messages)]
 }

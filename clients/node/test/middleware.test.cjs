@@ -26,7 +26,7 @@ before(async () => {
 after(() => node.stop())
 
 /** Returns a middleware for this node. */
-const protect = options => onced({ nodes, log, ...options })
+const protect = options => onced({ account: 'shared', nodes, log, ...options })
 
 /** Starts a server without a framework. */
 const serve = (t, handler, options) => {

@@ -491,7 +491,7 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
   it('a middleware does not store operation_pending as a result', withPackages, async t => {
     const { client, define, scope } = newShop(t)
     const checkout = define(({ step }) => step('a', () => 1).then(() => fail()))
-    const app = optional('express')().set('env', 'test').use(onced({ client, scope }), () => checkout('k', {}, ann))
+    const app = optional('express')().set('env', 'test').use(onced({ account: 'shared', client, scope }), () => checkout('k', {}, ann))
     await send((await listen(app, t)).url, charge('outer'))
     assert.equal((await client.get('outer', { scope })).state, 'unknown')
   })

@@ -10,7 +10,7 @@ import { onced } from './onced.cjs'
 
 const [platform, isGlobal] = process.argv.slice(2)
 const warnings = []
-const once = onced({ log: { warn: message => warnings.push(message), error() {} } })
+const once = onced({ account: 'shared', log: { warn: message => warnings.push(message), error() {} } })
 
 class Charges {
   create({ throws, returns, outcome }, res) {

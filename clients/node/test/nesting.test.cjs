@@ -103,7 +103,7 @@ for (const { name, start } of frameworks) {
       if (error instanceof NotExecuted) setHeader('Onced-Outcome', 'not-executed')
       return 400
     }
-    const { url } = await start(t, { protect: onced({ client, log }), handler, onError })
+    const { url } = await start(t, { protect: onced({ account: 'shared', client, log }), handler, onError })
     for (inner of Object.values(innerCalls)) await checkUnknown(client, url, randomUUID())
   })
 }
@@ -111,13 +111,13 @@ for (const { name, start } of frameworks) {
 test('an error handler before the middleware does not release the key for an inner guard', withPackages, async t => {
   const client = newClient()
   const app = newKoa().use((ctx, next) => next().catch(error => { ctx.body = errorResponse(error) }))
-  const { url } = await listen(app.use(onced({ client, log })).use(paid).callback(), t)
+  const { url } = await listen(app.use(onced({ account: 'shared', client, log })).use(paid).callback(), t)
   await checkUnknown(client, url, 'k')
 })
 
 test('a handler does not pass on an inner refusal', async t => {
   const client = newClient()
-  const protect = onced({ client, log })
+  const protect = onced({ account: 'shared', client, log })
   const cases = [[paid, errorResponse], ...Object.values(refusals).map(inner => [inner, error => error])]
   for (const [inner, convert] of cases) {
     const { url } = await listen((req, res) => protect(req, res, async () => {
@@ -130,7 +130,7 @@ test('a handler does not pass on an inner refusal', async t => {
 
 async function respondOnce(t, handler, options) {
   const client = newClient()
-  const protect = onced({ client, log, labels: () => ({ order: '7' }), oncePer: { label: 'order', name: 'pay' }, ...options })
+  const protect = onced({ account: 'shared', client, log, labels: () => ({ order: '7' }), oncePer: { label: 'order', name: 'pay' }, ...options })
   const { url } = await listen((req, res) => protect(req, res, () => handler(res, client)), t)
   const { status } = await send(url, charge('k'))
   return [status, await readState(client, 'k')]

@@ -24,7 +24,7 @@ after(async () => {
 })
 
 const silent = { warn() {}, error() {} }
-const protect = options => onced({ nodes: node.url, log: silent, ...options })
+const protect = options => onced({ account: 'shared', nodes: node.url, log: silent, ...options })
 const observe = options => protect({ mode: 'observe', ...options })
 
 async function awaitState(key, state) {
@@ -32,7 +32,7 @@ async function awaitState(key, state) {
 }
 
 test('mistyped options are refused', () => {
-  assert.throws(() => onced({ mode: 'obsrve' }), /expected "protect" or "observe"/)
+  assert.throws(() => onced({ account: 'shared', mode: 'obsrve' }), /expected "protect" or "observe"/)
   assert.throws(() => onced({ account: 'alice' }), /expected a function of the request, or "shared"/)
 })
 

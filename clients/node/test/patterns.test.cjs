@@ -22,7 +22,7 @@ const pass = (req, res, next) => next()
 function protect(t, patterns, options = { client: new MemoryClient() }) {
   const warned = []
   const log = { warn: message => warned.push(/the pattern "(.*?)"/.exec(message)?.[1] ?? message), error() {} }
-  const middleware = onced({ log, routes: Object.fromEntries(patterns.map(pattern => [pattern, guarded])), ...options })
+  const middleware = onced({ account: 'shared', log, routes: Object.fromEntries(patterns.map(pattern => [pattern, guarded])), ...options })
   t.after(() => middleware.close())
   return [middleware, warned]
 }

@@ -27,7 +27,7 @@ const patient = { timeout: 60_000 }
 const timeout = '30s'
 const unpaid = () => 'unpaid'
 const ids = () => [randomUUID(), randomUUID(), randomUUID()]
-const paying = (lookup, options) => onced({ client, timeout, pays: { order: req => req.headers.order, lookup }, ...options })
+const paying = (lookup, options) => onced({ account: 'shared', client, timeout, pays: { order: req => req.headers.order, lookup }, ...options })
 const created = (req, res) => res.writeHead(201).end()
 const serve = (t, protect, handler = created) => listen((req, res) => protect(req, res, () => handler(req, res)), t)
 const pay = ({ url }, order, key = randomUUID(), headers = {}) => send(url, charge(key, '{}', { order, ...headers }))
@@ -110,7 +110,7 @@ test('a route, an entry of routes, and once share an order, and each lookup gets
   const app = optional('express')()
   app.post('/old/:shop', paying(lookup, { account: () => 1, pays: { order: async req => [req.params.shop, req.body.order], lookup } }), created)
   const routes = { 'POST /new/:shop/:order': { labels: crash, pays: { order: (_, params) => [params.shop, params.order], lookup } } }
-  const { url } = await listen(app.use(onced({ client, timeout, optional: true, routes }), created), t)
+  const { url } = await listen(app.use(onced({ account: 'shared', client, timeout, optional: true, routes }), created), t)
   const post = async (path, body) => summary(await send(url, { ...charge(randomUUID(), body), path }))
   for (const body of ['{', '{}', '{"order":[7]}']) assert.equal(await post(`/old/${shop}`, body), 'invalid_request')
   assert.equal(await post(`/old/${shop}`, '{"order":7}'), 201)
@@ -207,7 +207,7 @@ test('mistakes in the setup run nothing, and are logged', async t => {
   for (const [middleware, headers, expected, logged] of [
     [protect, { 'Onced-Pays': 'payment' }, 'unavailable', /both the gateway and the middleware have pays/],
     [protect, { 'Onced-Pays': 'deposit' }, 201, /^$/],
-    [inside(onced({ client })), {}, 'unavailable', /pays would have no effect/],
+    [inside(onced({ account: 'shared', client })), {}, 'unavailable', /pays would have no effect/],
     [inside(protect), {}, 201, /^$/],
     [paying(unpaid, { pays: { order: (_, { order }) => order, lookup: unpaid } }), {}, 'invalid_request', /list the route in the option routes/],
     [paying(unpaid, { pays: { order: crash, lookup: unpaid } }), {}, 'unavailable', /the function pays.order failed/],
@@ -234,7 +234,7 @@ test('invalid options and orders name their cause', async () => {
     [{ pays: { ...pays, proof: 'false' } }, /pays.proof must be true or false/],
     [{ pays: { ...pays, name: '' } }, /pays.name is ""/],
     [{ pays, labels: {} }, /labels must be a function/],
-  ]) assert.throws(() => onced({ client, timeout, ...options }), message)
+  ]) assert.throws(() => onced({ account: 'shared', client, timeout, ...options }), message)
   for (const [order, message] of [
     [pays.order, /once expects the order itself/], [undefined, /the order is missing/], ['order-undefined', /placeholder/],
     [[], /0 parts/], [[1, 2, 3, 4, 5], /5 parts/], [['shop', 1.5], /part 2 of the order is a fraction/],
@@ -251,13 +251,14 @@ test('nodes that do not know pays need an upgrade', async t => {
 test('a final slash in a pattern does not change its guard', async t => {
   const order = randomUUID()
   for (const [pattern, want] of [['POST /pay/', 201], ['POST /pay', 'guard_already_done']]) {
-    const { url } = await serve(t, onced({ client, routes: { [pattern]: { labels: () => ({ order }), oncePer: 'order' } } }))
+    const { url } = await serve(t, onced({ account: 'shared', client, routes: { [pattern]: { labels: () => ({ order }), oncePer: 'order' } } }))
     assert.equal(summary(await send(url, { ...charge(randomUUID()), path: '/pay' })), want)
   }
 })
 
 /** Returns a middleware that takes the order and its status from a session. */
 const fromSession = (session, backend = client) => onced({
+  account: 'shared',
   client: backend, log, timeout, account: req => req.headers.account ?? 'ann',
   pays: { order: () => session.isBroken ? crash() : session.order, lookup: () => session.status ?? 'unpaid', proof: true },
 })

@@ -21,7 +21,7 @@ before(async () => {
 })
 after(() => node.stop())
 
-const protect = options => onced({ nodes: node.url, log: { warn() {}, error() {} }, ...options })
+const protect = options => onced({ account: 'shared', nodes: node.url, log: { warn() {}, error() {} }, ...options })
 const summary = response => `${response.status} ${header(response, 'Idempotency-Replayed') ?? JSON.parse(response.body).code}`
 
 let uploads = 0

@@ -22,7 +22,7 @@ function summary(response) {
 
 /** Starts a service without a framework. Returns a function that sends it a request with a key. */
 async function serve(t, options, handler) {
-  const protect = onced({ log, ...options })
+  const protect = onced({ account: 'shared', log, ...options })
   const { url } = await listen((req, res) => protect(req, res, () => handler(req, res)), t)
   return async (key = 'k') => summary(await send(url, charge(key)))
 }
@@ -56,7 +56,7 @@ describe('with a node', { concurrency: true, timeout: 180_000 }, () => {
     test(`${name}: a retry resumes at the unknown step`, withPackages, async t => {
       const key = randomUUID(), runs = [], events = []
       let lookup
-      const protect = onced({ client, steps: true, timeout: '1m', onUnknown: event => events.push(event) })
+      const protect = onced({ account: 'shared', client, steps: true, timeout: '1m', onUnknown: event => events.push(event) })
       const handler = async req => {
         const { step } = req.onced ?? req.raw.onced
         const hold = await step('stock', () => runs.push('stock'))
@@ -75,7 +75,7 @@ describe('with a node', { concurrency: true, timeout: 180_000 }, () => {
   }
 
   test('a different request with the same fingerprint cannot resume the steps', withPackages, async t => {
-    const protect = onced({ client, steps: true })
+    const protect = onced({ account: 'shared', client, steps: true })
     const shop = newKoa().use(protect).use(async ctx => {
       await ctx.onced.step('stock', () => ctx.originalUrl)
       await fail()
@@ -259,7 +259,7 @@ test('a duplicate can wait in memory', async () => {
 test('a lookup or steps behind another middleware are refused instead of ignored', async t => {
   const client = new MemoryClient({ log })
   for (const options of [{ steps: true }, { timeout: '1s', lookupName: 'shop', lookup: () => null }]) {
-    const inner = onced({ client, ...options })
+    const inner = onced({ account: 'shared', client, ...options })
     const request = await serve(t, { client }, (req, res) => inner(req, res, () => res.end('ran')))
     assert.deepEqual([await request(), await readState(client, 'k')], [[503, 'unavailable', 'same_key'], 'key_not_found'])
   }
@@ -283,14 +283,14 @@ test('wrong options name their fix', async () => {
     [{ token: 'secret' }, /client cannot be combined/],
     [{ client: {} }, /not a Client/],
   ]) {
-    assert.throws(() => onced({ client, ...options }), message)
+    assert.throws(() => onced({ account: 'shared', client, ...options }), message)
   }
   await assert.rejects(client.once('k', ({ step }) => step('charge', () => 1)), /set the option steps: true/)
 })
 
 test('two functions cannot share a lookup name until the first is closed', async () => {
   const [client, find] = [new MemoryClient(), () => null]
-  const create = (lookup, more) => onced({ client, lookup, lookupName: 'shop', timeout: '1s', ...more })
+  const create = (lookup, more) => onced({ account: 'shared', client, lookup, lookupName: 'shop', timeout: '1s', ...more })
   const first = [create(find), create(find)]
   for (const more of [{ scope: 'other' }, { client: new MemoryClient() }, { mode: 'observe' }]) create(() => null, more)
   for (const middleware of first) {

@@ -6,7 +6,7 @@ const http = require('node:http')
 
 /** Loads another copy of the middleware, like a package that contains its own. */
 function load() {
-  return require('./copy.cjs').loadCopy().onced({ log: { warn() {}, error() {} } })
+  return require('./copy.cjs').loadCopy().onced({ account: 'shared', log: { warn() {}, error() {} } })
 }
 
 const [protect, protectQuick] = [load(), load()]

@@ -36,7 +36,7 @@ after(() => node.stop())
  */
 function serve(t, handler, ...layers) {
   return listen(layers.reduceRight((/** @type {Function} */ next, options) => {
-    const middleware = onced({ nodes: node.url, log, ...options })
+    const middleware = onced({ account: 'shared', nodes: node.url, log, ...options })
     return (/** @type {any} */ req, /** @type {any} */ res) => middleware(req, res, () => next(req, res))
   }, handler), t)
 }
@@ -107,7 +107,7 @@ test('an event stream that begins after a disconnect is stored', { timeout }, as
 for (const mode of ['protect', 'observe']) {
   test(`${mode}: an event stream that a failing handler ends in a finally block is unknown`, withPackages, async t => {
     const app = optional('express')().set('env', 'test')
-    app.use(onced({ nodes: node.url, log, mode }), async (req, res) => {
+    app.use(onced({ account: 'shared', nodes: node.url, log, mode }), async (req, res) => {
       try {
         res.writeHead(200, events).write('data: 1\n\n')
         await Promise.reject(new Error('the model failed'))
@@ -137,7 +137,7 @@ test('an event stream without an end and a client stops at the timeout, and is u
 })
 
 test('HTTP/2: an event stream whose source fails is unknown, and has no clean end', { timeout }, async t => {
-  const middleware = onced({ nodes: node.url, log })
+  const middleware = onced({ account: 'shared', nodes: node.url, log })
   const source = new Readable({ read() {} })
   const server = http2.createServer((req, res) => middleware(req, res, () => {
     source.on('error', () => res.end()).pipe(res.writeHead(200, events))

@@ -17,8 +17,8 @@ const provider = (call, key) => new Promise(resolve => {
 const options = { lease: process.env.LEASE, timeout: '1m', log: { warn() {}, error() {} } }
 const lookup = ({ key }) => provider('find', key)
 const routes = {
-  '/charge': [onced({ ...options, lookup, lookupName: process.env.NAME }), req => provider('charge', req.onced.key)],
-  '/checkout': [onced({ ...options, steps: true }), async ({ onced: { step } }) => [
+  '/charge': [onced({ account: 'shared', ...options, lookup, lookupName: process.env.NAME }), req => provider('charge', req.onced.key)],
+  '/checkout': [onced({ account: 'shared', ...options, steps: true }), async ({ onced: { step } }) => [
     await step('stock', ({ key }) => provider('stock', key)),
     await step('charge', ({ key }) => provider('charge', key), { lookup }),
     await step('receipt', ({ key }) => provider('receipt', key), { onLapse: 'retry' }),

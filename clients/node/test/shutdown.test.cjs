@@ -87,7 +87,7 @@ test('a listener that is added after the first charge handles the signal', { tim
 
 test('server.close waits for a charge without a client, but only for its timeout', { timeout }, async t => {
   const started = deferred()
-  const middleware = onced({ nodes: node.url, timeout: '300ms', log: { warn() {}, error() {} } })
+  const middleware = onced({ account: 'shared', nodes: node.url, timeout: '300ms', log: { warn() {}, error() {} } })
   const service = await listen((req, res) => middleware(req, res, started.resolve), t)
   await sendAndLeave(service, charge('never'), started)
   await new Promise(resolve => service.server.close(resolve))
@@ -96,7 +96,7 @@ test('server.close waits for a charge without a client, but only for its timeout
 
 test('server.close waits until an outcome is recorded', { timeout }, async t => {
   const { url: nodes, delayed, proceed } = await delayNode(t, node, 'complete')
-  const middleware = onced({ nodes })
+  const middleware = onced({ account: 'shared', nodes })
   const service = await listen((req, res) => middleware(req, res, () => res.end()), t)
   await sendAndLeave(service, charge('recording'), delayed)
   let isClosed = false

@@ -165,7 +165,7 @@ const runners = {
 
 /** Returns a listener that responds with 500 if the handler fails, as frameworks do. */
 function middleware(client, nodes, options, handler) {
-  const protect = client.onced({ nodes: nodes.urls, token: nodes.token, log: quiet, ...options })
+  const protect = client.onced({ account: 'shared', nodes: nodes.urls, token: nodes.token, log: quiet, ...options })
   return (req, res) => protect(req, res, () => {
     try {
       handler(req, res)
@@ -184,7 +184,7 @@ function direct(client, nodes, req, options) {
   return new Promise(resolve => {
     const res = new http.ServerResponse(req)
     res.end = body => resolve({ status: res.statusCode, body })
-    client.onced({ nodes: nodes.urls, token: nodes.token, log: quiet, ...options })(req, res, () => assert.fail('the handler runs'))
+    client.onced({ account: 'shared', nodes: nodes.urls, token: nodes.token, log: quiet, ...options })(req, res, () => assert.fail('the handler runs'))
   })
 }
 

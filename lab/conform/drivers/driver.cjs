@@ -26,7 +26,7 @@ async function run({ key, request, account, timeout, work, lookup, order, order_
   try {
     const result = await client.once(key, ({ signal }) => callProvider('POST', work, signal), {
       request,
-      account: account ?? undefined,
+      ...account && { account },
       timeout: timeout * 1000,
       lease: timeout * 1000,
       declined: charge => charge.declined === true,

@@ -12,7 +12,7 @@ express().post('/charge', onced({ account: (req: Request) => req.get('X-Account'
 })
 
 const preHandler = onced<FastifyRequest>({ account: async request => request.id })
-Fastify().addHook('onRequest', onced()).post('/charge', { preHandler }, async request => request.body)
+Fastify().addHook('onRequest', onced({ account: 'shared' })).post('/charge', { preHandler }, async request => request.body)
 
 new Koa().use(onced<Context>({ account: ctx => BigInt(ctx.get('X-Account')) }))
 
@@ -21,9 +21,9 @@ createServer((req, res) => protect(req, res, () => res.end(req.onced?.key)))
 
 onced<Request>({ account: 'shared', key: async req => req.get('X-Event') ?? 7 })
 // @ts-expect-error: An object cannot be a key.
-onced({ key: () => ({ id: 1 }) })
+onced({ account: 'shared', key: () => ({ id: 1 }) })
 // @ts-expect-error: The option has two values.
-onced({ onLapse: 'rerun' })
+onced({ account: 'shared', onLapse: 'rerun' })
 // @ts-expect-error: A boolean cannot identify an account.
 onced({ account: () => true })
 // @ts-expect-error: The promise must be awaited.
@@ -33,19 +33,19 @@ const client = new MemoryClient({ onUnknown: ({ key, step }) => console.log(key,
 client.stageUnknown('order-42', { account: 42, step: 'charge' })
 declare const findCharge: (key: string) => Promise<{ id: string } | null>
 
-express().post('/checkout', onced({ client, steps: true, timeout: '30s' }), async (req, res) => {
+express().post('/checkout', onced({ account: 'shared', client, steps: true, timeout: '30s' }), async (req, res) => {
   const charge = await req.onced!.step('charge', ({ key }) => ({ id: key }), { lookup: ({ key }) => findCharge(key) })
   res.json(charge.id satisfies string)
 })
-await onced({ timeout: '30s', lookupName: 'shop/charge', lookup: () => ({ status: 201, body: {} }) }).close()
+await onced({ account: 'shared', timeout: '30s', lookupName: 'shop/charge', lookup: () => ({ status: 201, body: {} }) }).close()
 // @ts-expect-error: "Not found" is null.
-onced({ timeout: '30s', lookupName: 'shop/charge', lookup: () => undefined })
+onced({ account: 'shared', timeout: '30s', lookupName: 'shop/charge', lookup: () => undefined })
 const find = client.lookup('billing/invoice', ({ key }) => findCharge(key))
 const invoice = await client.once('invoice-1', () => ({ id: 'in_1' }), { lookup: find, timeout: '30s' })
 await client.once(invoice.id, ({ step }) => step('mail', () => {}, { onLapse: 'retry' }), { steps: true })
 
-express().post('/orders/:order/pay', onced({ labels: (req: Request) => ({ order: req.params.order }), oncePer: 'order' }))
-onced({ routes: { 'POST /orders/:order/refund': { labels: (_, { order }) => ({ order }), oneAtATime: { label: 'order' } } } })
+express().post('/orders/:order/pay', onced({ account: 'shared', labels: (req: Request) => ({ order: req.params.order }), oncePer: 'order' }))
+onced({ account: 'shared', routes: { 'POST /orders/:order/refund': { labels: (_, { order }) => ({ order }), oneAtATime: { label: 'order' } } } })
 await client.once('pay-1', ({ step }) => step('charge', () => ({ paid: false }), { declined: ({ paid }) => !paid }), {
   labels: { order: 7n }, oncePer: { label: 'order', name: 'payment', acrossAccounts: true }, steps: true,
 })
@@ -53,10 +53,10 @@ await client.once('pay-2', () => ({ paid: false }), { declined: ({ paid }) => !p
 // @ts-expect-error: Without a route, a guard needs a name.
 await client.once('pay-3', () => 1, { labels: { order: 7 }, oncePer: 'order' })
 // @ts-expect-error: The labels of a middleware depend on the request.
-onced({ labels: { order: 7 } })
+onced({ account: 'shared', labels: { order: 7 } })
 
 const paymentStatus = async (order: string) => order ? 'paid' : 'unpaid'
-express().post('/orders/:order/pay', onced({ timeout: '30s', pays: { order: req => req.params.order, lookup: order => paymentStatus(order), proof: true } }))
+express().post('/orders/:order/pay', onced({ account: 'shared', timeout: '30s', pays: { order: req => req.params.order, lookup: order => paymentStatus(order), proof: true } }))
 onced<Request>({ timeout: '30s', routes: { 'POST /:order': { pays: { order: req => req.params.order, lookup: paymentStatus } } } })
 await client.once('pay-4', () => 1, { timeout: '30s', pays: { order: ['shop', 7], lookup: async ([shop], { account }) => shop === account ? 'paid' : 'failed' } })
 // @ts-expect-error: The lookup returns one of four words.
