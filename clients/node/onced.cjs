@@ -479,10 +479,7 @@ function explainRefusal(error) {
 //
 // Recognizes the processes that should not work in the background.
 
-/** @import { Log } from './types.cjs' */
-
 const serverlessVariables = ['AWS_LAMBDA_FUNCTION_NAME', 'VERCEL', 'NETLIFY', 'K_SERVICE', 'FUNCTION_TARGET', 'FUNCTIONS_WORKER_RUNTIME']
-const serverlessWarning = Symbol.for('onced.serverless')
 
 /** @returns {boolean} whether the process starts workers, or builds a Next.js application */
 function isSupervisor() {
@@ -496,13 +493,12 @@ function hasProtected() {
   return calls + servers.size > 0
 }
 
-/** @type {(log: Log) => void} warns once per process */
-function warnIfServerless(log) {
+/** Throws a TypeError on a serverless platform, where only the user knows whether the process stays awake. */
+function refuseIfServerless() {
   const variable = serverlessVariables.find(name => process.env[name])
-  if (!variable || serverlessWarning in process) return
-  Reflect.set(process, serverlessWarning, true)
-  log.warn(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give named ` +
-    'operations the option resumes: false and resume them in another process, or set resumes: true if this one stays awake')
+  if (!variable) return
+  throw new TypeError(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give ` +
+    'the operation the option resumes: false and resume it in another process, or set resumes: true if this one stays awake')
 }
 
 // ---- limits.cjs -----------------------------------------------------------------------------------------------------
@@ -4320,6 +4316,7 @@ function registerOperation(client, name, fn, options) {
   checkName('the name of an operation', name)
   checkFunction('operation', fn)
   const { pays, within, labels, oncePer, oneAtATime, resumes, ...settings } = { ...readNamedOptions(options), name }
+  if (resumes === undefined) refuseIfServerless()
 
   /**
    * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
@@ -4365,7 +4362,6 @@ function registerOperation(client, name, fn, options) {
 
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
-  if (resumes === undefined) warnIfServerless(client.log)
   /** @type {typeof call} */
   const callLatest = (...args) => noteError(() => (servingFor(registration).call ?? call)(...args))
   return Object.assign(callLatest, { close: registration.close })
@@ -8010,4 +8006,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.d756dda7b8bedd3e')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.7cc2a83bf366dbc1')] ??= module.exports

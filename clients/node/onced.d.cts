@@ -192,6 +192,7 @@ export interface NamedOperationOptions<Input, Result>
   /**
    * Whether this process takes resumes in the background. Set it to `false` if the process can be frozen between requests.
    * By default, it takes them, unless it is `next build` or the primary of `node:cluster`, and has not called the operation.
+   * On a serverless platform, the option is required.
    */
   resumes?: boolean
   labels?: (input: Input) => Labels | null | undefined | Promise<Labels | null | undefined>

@@ -3,10 +3,7 @@
 
 const cluster = require('node:cluster')
 
-/** @import { Log } from './types.cjs' */
-
 const serverlessVariables = ['AWS_LAMBDA_FUNCTION_NAME', 'VERCEL', 'NETLIFY', 'K_SERVICE', 'FUNCTION_TARGET', 'FUNCTIONS_WORKER_RUNTIME']
-const serverlessWarning = Symbol.for('onced.serverless')
 
 /** @returns {boolean} whether the process starts workers, or builds a Next.js application */
 function isSupervisor() {
@@ -20,13 +17,12 @@ function hasProtected() {
   return calls + servers.size > 0
 }
 
-/** @type {(log: Log) => void} warns once per process */
-function warnIfServerless(log) {
+/** Throws a TypeError on a serverless platform, where only the user knows whether the process stays awake. */
+function refuseIfServerless() {
   const variable = serverlessVariables.find(name => process.env[name])
-  if (!variable || serverlessWarning in process) return
-  Reflect.set(process, serverlessWarning, true)
-  log.warn(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give named ` +
-    'operations the option resumes: false and resume them in another process, or set resumes: true if this one stays awake')
+  if (!variable) return
+  throw new TypeError(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give ` +
+    'the operation the option resumes: false and resume it in another process, or set resumes: true if this one stays awake')
 }
 
-module.exports = { hasProtected, isSupervisor, warnIfServerless }
+module.exports = { hasProtected, isSupervisor, refuseIfServerless }

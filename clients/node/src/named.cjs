@@ -6,7 +6,7 @@ const { Attempt, logCall } = require('./attempt.cjs')
 const { joinShutdown, registerResumes, servingFor } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
-const { warnIfServerless } = require('./hosting.cjs')
+const { refuseIfServerless } = require('./hosting.cjs')
 const { encodeInput } = require('./input.cjs')
 const { noteError } = require('./nesting.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
@@ -64,6 +64,7 @@ function registerOperation(client, name, fn, options) {
   checkName('the name of an operation', name)
   checkFunction('operation', fn)
   const { pays, within, labels, oncePer, oneAtATime, resumes, ...settings } = { ...readNamedOptions(options), name }
+  if (resumes === undefined) refuseIfServerless()
 
   /**
    * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
@@ -109,7 +110,6 @@ function registerOperation(client, name, fn, options) {
 
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
-  if (resumes === undefined) warnIfServerless(client.log)
   /** @type {typeof call} */
   const callLatest = (...args) => noteError(() => (servingFor(registration).call ?? call)(...args))
   return Object.assign(callLatest, { close: registration.close })

@@ -90,16 +90,16 @@ describe('processes', { concurrency: 8, timeout: 120_000 }, () => {
     })
   }
 
-  for (const [title, settings, env, polls, warnings] of [
-    ['a plain process polls', {}, { VERCEL: '' }, 4, 0],
-    ['a serverless process warns once', {}, { VERCEL: '1' }, 4, 1],
-    ['resumes: false neither polls nor warns', { options: { resumes: false } }, { VERCEL: '1' }, 2, 0],
-    ['next build does not poll', {}, { NEXT_PHASE: 'phase-production-build' }, 1, 0],
+  for (const [title, settings, env, polls] of [
+    ['a plain process polls', {}, { VERCEL: '' }, 4],
+    ['resumes: true polls on a serverless platform', { options: { resumes: true } }, { VERCEL: '1' }, 4],
+    ['resumes: false does not poll', { options: { resumes: false } }, { VERCEL: '1' }, 2],
+    ['next build does not poll', {}, { NEXT_PHASE: 'phase-production-build' }, 1],
   ]) {
     it(title, async t => {
       const { said, messages } = start(t, { kind: 'polls', ...settings }, env)
       await said('poll last')
-      assert.deepEqual([/^poll/, /VERCEL.*resumes: false/].map(text => messages.filter(line => text.test(line)).length), [polls, warnings])
+      assert.equal(messages.filter(line => line.startsWith('poll')).length, polls)
     })
   }
 
