@@ -6767,7 +6767,7 @@ function pathOfLayer({ rawPath, slash, regexp, keys }) {
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string }} Match */
+/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -6800,14 +6800,47 @@ function readRules({ labels, oncePer, oneAtATime, pays, routes = {}, scope }) {
 }
 
 /**
- * Returns the first rule that applies to a call. If none has the whole path, it can lack a prefix of the router.
+ * Returns the rule that applies to a call: that of its route, or else the middleware's own.
  * @param {any} call the result of adapt
  * @param {Rule[]} rules
+ * @param {boolean} hasKey
  * @returns {Match | undefined}
  */
-function matchRule(call, rules) {
+function matchRule(call, rules, hasKey) {
   const listed = rules.filter(rule => rule.method === call.req.method)
-  const [paths, maxDepth] = listed.length > 0 ? [pathsOf(call), mountDepth(call)] : [[], 0]
+  const paths = listed.length > 0 ? pathsOf(call) : []
+  const match = matchRoute(call, listed, paths) ?? (hasKey ? matchVariant(call, listed, paths) : undefined)
+  const rule = rules.find(({ template }) => !template)
+  return match ?? (rule && { rule })
+}
+
+/**
+ * Matches the paths without the suffix of a format, and then each call that a client such as tRPC's has joined with commas.
+ * @type {typeof matchRoute}
+ */
+function matchVariant(call, listed, paths) {
+  const bare = paths.map(path => path.replace(/(\.|%2e)(json|xml)\/*$/i, ''))
+  const parts = paths.flatMap(path => {
+    const segments = segmentsOf(path)
+    const names = segments.pop()?.split(/,|%2c/i) ?? []
+    return names.length > 1 ? names.map(name => [...segments, name].join('/')) : []
+  })
+  const match = matchRoute(call, listed, bare.filter(path => !paths.includes(path)))
+  if (match) return match
+  const joined = matchRoute(call, listed.filter(rule => rule.isGuarded), [...new Set(parts)])
+  return joined && { ...joined, isJoined: true }
+}
+
+/**
+ * Returns the first route that matches one of the paths. If none has the whole path, it can lack a prefix of the router.
+ * @param {any} call the result of adapt
+ * @param {Rule[]} listed
+ * @param {string[]} paths
+ * @returns {Match | undefined}
+ */
+function matchRoute(call, listed, paths) {
+  if (paths.length === 0) return undefined
+  const maxDepth = mountDepth(call)
   for (let depth = 0; depth <= maxDepth; depth++) {
     for (const rule of listed) {
       const template = /** @type {string} */ (rule.template)
@@ -6819,8 +6852,7 @@ function matchRule(call, rules) {
       }
     }
   }
-  const rule = rules.find(({ template }) => !template)
-  return rule && { rule }
+  return undefined
 }
 
 /**
@@ -6959,6 +6991,9 @@ function warnOfRule({ warnings }, log, mistake) {
  */
 async function identify(call, settings) {
   const { req, req: { method } } = call
+  if (call.match?.isJoined) {
+    throw new OncedError('invalid_request', 'the path is ambiguous, because it joins a protected call with others; send that call alone')
+  }
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
   const findAccount = () => settings.account && settings.account(call.request)
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
@@ -7859,7 +7894,7 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
-    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
+    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
@@ -7895,8 +7930,11 @@ async function passInner(call, settings) {
  */
 function appliesTo(call, settings) {
   if (isSafe(call.req)) return false
-  return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
+  return Boolean(settings.key) || expectsKey(call, settings)
 }
+
+/** @type {typeof appliesTo} reports whether a request needs a key, or has one in its header */
+const expectsKey = (call, settings) => needsKey(call, settings) || headerLines(call.req, 'idempotency-key').length > 0
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
 function refuseSecondPays(call, log) {
@@ -8006,4 +8044,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.7cc2a83bf366dbc1')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.88e9d7f636a276d9')] ??= module.exports

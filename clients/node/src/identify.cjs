@@ -19,6 +19,9 @@ const { templateOf } = require('./templates.cjs')
  */
 async function identify(call, settings) {
   const { req, req: { method } } = call
+  if (call.match?.isJoined) {
+    throw new OncedError('invalid_request', 'the path is ambiguous, because it joins a protected call with others; send that call alone')
+  }
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
   const findAccount = () => settings.account && settings.account(call.request)
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)

@@ -42,7 +42,7 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
-    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
+    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
@@ -78,8 +78,11 @@ async function passInner(call, settings) {
  */
 function appliesTo(call, settings) {
   if (isSafe(call.req)) return false
-  return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
+  return Boolean(settings.key) || expectsKey(call, settings)
 }
+
+/** @type {typeof appliesTo} reports whether a request needs a key, or has one in its header */
+const expectsKey = (call, settings) => needsKey(call, settings) || headerLines(call.req, 'idempotency-key').length > 0
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
 function refuseSecondPays(call, log) {

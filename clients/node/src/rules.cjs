@@ -25,7 +25,7 @@ const { mountDepth, segmentsOf, templateOf } = require('./templates.cjs')
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string }} Match */
+/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -58,14 +58,47 @@ function readRules({ labels, oncePer, oneAtATime, pays, routes = {}, scope }) {
 }
 
 /**
- * Returns the first rule that applies to a call. If none has the whole path, it can lack a prefix of the router.
+ * Returns the rule that applies to a call: that of its route, or else the middleware's own.
  * @param {any} call the result of adapt
  * @param {Rule[]} rules
+ * @param {boolean} hasKey
  * @returns {Match | undefined}
  */
-function matchRule(call, rules) {
+function matchRule(call, rules, hasKey) {
   const listed = rules.filter(rule => rule.method === call.req.method)
-  const [paths, maxDepth] = listed.length > 0 ? [pathsOf(call), mountDepth(call)] : [[], 0]
+  const paths = listed.length > 0 ? pathsOf(call) : []
+  const match = matchRoute(call, listed, paths) ?? (hasKey ? matchVariant(call, listed, paths) : undefined)
+  const rule = rules.find(({ template }) => !template)
+  return match ?? (rule && { rule })
+}
+
+/**
+ * Matches the paths without the suffix of a format, and then each call that a client such as tRPC's has joined with commas.
+ * @type {typeof matchRoute}
+ */
+function matchVariant(call, listed, paths) {
+  const bare = paths.map(path => path.replace(/(\.|%2e)(json|xml)\/*$/i, ''))
+  const parts = paths.flatMap(path => {
+    const segments = segmentsOf(path)
+    const names = segments.pop()?.split(/,|%2c/i) ?? []
+    return names.length > 1 ? names.map(name => [...segments, name].join('/')) : []
+  })
+  const match = matchRoute(call, listed, bare.filter(path => !paths.includes(path)))
+  if (match) return match
+  const joined = matchRoute(call, listed.filter(rule => rule.isGuarded), [...new Set(parts)])
+  return joined && { ...joined, isJoined: true }
+}
+
+/**
+ * Returns the first route that matches one of the paths. If none has the whole path, it can lack a prefix of the router.
+ * @param {any} call the result of adapt
+ * @param {Rule[]} listed
+ * @param {string[]} paths
+ * @returns {Match | undefined}
+ */
+function matchRoute(call, listed, paths) {
+  if (paths.length === 0) return undefined
+  const maxDepth = mountDepth(call)
   for (let depth = 0; depth <= maxDepth; depth++) {
     for (const rule of listed) {
       const template = /** @type {string} */ (rule.template)
@@ -77,8 +110,7 @@ function matchRule(call, rules) {
       }
     }
   }
-  const rule = rules.find(({ template }) => !template)
-  return rule && { rule }
+  return undefined
 }
 
 /**
