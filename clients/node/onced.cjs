@@ -515,6 +515,9 @@ const maxRemembered = 10_000 // values in a set that would otherwise grow foreve
 
 const tryTimeout = 5000
 
+/** @type {(timeout: number) => number} returns the time limit that a node gives the lookup of an operation */
+const lookupTime = timeout => Math.min(Math.max(timeout, 1000), 10_000)
+
 /** Waits for ms. A timer in the background does not keep the process alive. */
 const sleep = (ms, isBackground = false) => new Promise(resolve => {
   const timer = setTimeout(resolve, ms)
@@ -3257,6 +3260,17 @@ class Lookup {
   }
 
   /**
+   * Returns how an operation has ended whose response says that nothing has happened. Its handler has responded, so
+   * "not found" counts at once.
+   * @param {import('./operation.cjs').Operation} operation
+   * @returns {Promise<import('./types.cjs').Ending>}
+   */
+  async verifyRelease({ id: { key, account, request }, attempt, settings }) {
+    const { answer } = await this.ask({ key, account, request, attempt, within: `${lookupTime(Number(settings.timeout))}ms` })
+    return { ...answer, outcome: answer.outcome === 'not_executed' ? 'not-executed' : answer.outcome }
+  }
+
+  /**
    * Runs the function. Returns the answer for the node, and the value that its response stands for.
    * @param {Omit<Question, 'scope' | 'token'>} question
    * @param {AbortSignal} [background]
@@ -3424,7 +3438,7 @@ class Step extends Operation {
     const { id: { key, account }, settings: { lookup, timeout } } = this
     if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
     const { attempt, request } = await this.client.get(key, this.options)
-    const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
+    const limit = lookupTime(Number(timeout))
     const { answer, found } = await new Lookup(lookup.find, { log: lookup.log }).ask({ key, account, request, attempt, within: `${limit}ms` })
     if (answer.response) return asStored(found, answer.response)
     throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
@@ -5464,6 +5478,7 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
   if (step[unwrapped]) return step
   const observe = async (watch, ctx, next) => {
     if (isHandler) watch.start()
+    watch.isInCheck = () => !isHandler && precedesHandler(ctx, proxy)
     if (precedesHandler !== koaPrecedesRoute) enteredKoaRoutes.add(watch)
     let hasCaught = false
     const rethrow = error => {
@@ -5760,8 +5775,9 @@ function enterLayer(layer, req, watch, next) {
   const isOfNest = isNestFunction(layer.handle)
   watchLayers(layer.handle, watch)
   if (!isOfNest && steps.includes(layer) && !isBeforeHandler) watch.start()
+  const precedesHandler = () => isOfNest || isBeforeHandler || precedesRoute(routerOf(req), layer, req)
+  watch.isInCheck = precedesHandler
   return error => {
-    const precedesHandler = () => isOfNest || isBeforeHandler || precedesRoute(routerOf(req), layer, req)
     if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
     return next(error)
   }
@@ -5841,6 +5857,7 @@ function watchFastify({ request, reply }, watch) {
   if (!route || !isError) watch.miss('Fastify')
   watchNestStatus(reply, watch)
   watch.response = reply
+  watch.isInCheck = () => Boolean(route)
   const { send } = reply
   let isSending = false
   reply.send = payload => {
@@ -5892,6 +5909,8 @@ const senders = {
 /** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
 class Watch {
   hasStarted = false // The route's handler has been called.
+  /** @type {() => boolean} reports whether the function that was entered last is certainly not the route's handler */
+  isInCheck = () => false
   mayFree = true // A status such as 429 means that nothing happened.
   #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
@@ -5943,6 +5962,12 @@ class Watch {
   /** @returns {boolean} whether an error was seen */
   get hasFailed() {
     return this.#errors.size > 0
+  }
+
+  /** @returns {boolean} whether the handler may have made the response itself, rather than a check or an error */
+  get mayHaveResponded() {
+    if (this.hasFailed) return this.hasStarted && this.#report === undefined
+    return this.hasStarted || !this.isInCheck()
   }
 
   /**
@@ -6199,6 +6224,11 @@ class HeldResponse {
   get outcome() {
     const isTruncated = this.#ended && this.#size < this.#announced && ![204, 304].includes(this.status)
     return isTruncated || this.isBrokenOff ? 'unknown' : this.watch.outcome(this.status, this.#headers['onced-outcome'])
+  }
+
+  /** @returns {boolean} whether only the status says that nothing has happened, although the handler may have run */
+  get mayHideEffect() {
+    return this.outcome === 'not-executed' && this.#headers['onced-outcome'] === undefined && this.watch.mayHaveResponded
   }
 
   /** @returns {boolean} whether the response is an event stream that may lack its last events */
@@ -8023,7 +8053,8 @@ async function finish(call, held, operation, settings) {
   const outcome = postponed ? 'not-executed' : held.outcome
   const advice = held.watch.hidesError(status) ? ' after an error; if nothing has happened, set Onced-Outcome: declined' : ''
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}${advice}`
-  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
+  const verified = settings.lookup && held.mayHideEffect && await settings.lookup.verifyRelease(operation)
+  const result = await within(callTimeout, operation.record(verified || { outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {
     held.replace(problem(stop.problem, call.req, markers(false)))
@@ -8034,7 +8065,7 @@ async function finish(call, held, operation, settings) {
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
     held.replace(problem(outcomeUnknown(operation.canChange(result)), call.req, markers(false)))
   } else {
-    held.send(markers(false, result?.expires_at))
+    held.send(markers(false, verified ? undefined : result?.expires_at))
   }
   const sending = held.sent()
   if (sending) await within(settings.timeout, sending) // A client that does not read must not prevent a shutdown.
@@ -8044,4 +8075,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.88e9d7f636a276d9')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.1092857c5a6cddfd')] ??= module.exports

@@ -76,8 +76,9 @@ function enterLayer(layer, req, watch, next) {
   const isOfNest = isNestFunction(layer.handle)
   watchLayers(layer.handle, watch)
   if (!isOfNest && steps.includes(layer) && !isBeforeHandler) watch.start()
+  const precedesHandler = () => isOfNest || isBeforeHandler || precedesRoute(routerOf(req), layer, req)
+  watch.isInCheck = precedesHandler
   return error => {
-    const precedesHandler = () => isOfNest || isBeforeHandler || precedesRoute(routerOf(req), layer, req)
     if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
     return next(error)
   }

@@ -38,6 +38,7 @@ function watchFastify({ request, reply }, watch) {
   if (!route || !isError) watch.miss('Fastify')
   watchNestStatus(reply, watch)
   watch.response = reply
+  watch.isInCheck = () => Boolean(route)
   const { send } = reply
   let isSending = false
   reply.send = payload => {

@@ -74,6 +74,11 @@ class HeldResponse {
     return isTruncated || this.isBrokenOff ? 'unknown' : this.watch.outcome(this.status, this.#headers['onced-outcome'])
   }
 
+  /** @returns {boolean} whether only the status says that nothing has happened, although the handler may have run */
+  get mayHideEffect() {
+    return this.outcome === 'not-executed' && this.#headers['onced-outcome'] === undefined && this.watch.mayHaveResponded
+  }
+
   /** @returns {boolean} whether the response is an event stream that may lack its last events */
   get isBrokenOff() {
     return this.isEventStream && (this.#toldOfClose || this.watch.isCutOff)

@@ -138,6 +138,7 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
   if (step[unwrapped]) return step
   const observe = async (watch, ctx, next) => {
     if (isHandler) watch.start()
+    watch.isInCheck = () => !isHandler && precedesHandler(ctx, proxy)
     if (precedesHandler !== koaPrecedesRoute) enteredKoaRoutes.add(watch)
     let hasCaught = false
     const rethrow = error => {

@@ -11,6 +11,9 @@ const maxRemembered = 10_000 // values in a set that would otherwise grow foreve
 
 const tryTimeout = 5000
 
+/** @type {(timeout: number) => number} returns the time limit that a node gives the lookup of an operation */
+const lookupTime = timeout => Math.min(Math.max(timeout, 1000), 10_000)
+
 /** Waits for ms. A timer in the background does not keep the process alive. */
 const sleep = (ms, isBackground = false) => new Promise(resolve => {
   const timer = setTimeout(resolve, ms)
@@ -36,6 +39,6 @@ function addBounded(set, value) {
 }
 
 module.exports = {
-  addBounded, callTimeout, cancelTimeout, maxDecoded, maxGrantAge, navigationWait, recordTimeout, sleep, tryTimeout,
-  within,
+  addBounded, callTimeout, cancelTimeout, lookupTime, maxDecoded, maxGrantAge, navigationWait, recordTimeout, sleep,
+  tryTimeout, within,
 }

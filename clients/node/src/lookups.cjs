@@ -8,6 +8,7 @@ const http = require('node:http')
 const { types: is } = require('node:util')
 const { NotExecuted, OncedError } = require('./errors.cjs')
 const { isResponse } = require('./fetched.cjs')
+const { lookupTime } = require('./limits.cjs')
 const { markOf, markOfResult, shorten, toStore, withMark } = require('./marks.cjs')
 const { Frame } = require('./nesting.cjs')
 const { parseDuration } = require('./options.cjs')
@@ -80,6 +81,17 @@ class Lookup {
         answer = { ...answer, response: shorter }
       }
     }
+  }
+
+  /**
+   * Returns how an operation has ended whose response says that nothing has happened. Its handler has responded, so
+   * "not found" counts at once.
+   * @param {import('./operation.cjs').Operation} operation
+   * @returns {Promise<import('./types.cjs').Ending>}
+   */
+  async verifyRelease({ id: { key, account, request }, attempt, settings }) {
+    const { answer } = await this.ask({ key, account, request, attempt, within: `${lookupTime(Number(settings.timeout))}ms` })
+    return { ...answer, outcome: answer.outcome === 'not_executed' ? 'not-executed' : answer.outcome }
   }
 
   /**

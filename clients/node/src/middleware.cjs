@@ -171,7 +171,8 @@ async function finish(call, held, operation, settings) {
   const outcome = postponed ? 'not-executed' : held.outcome
   const advice = held.watch.hidesError(status) ? ' after an error; if nothing has happened, set Onced-Outcome: declined' : ''
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}${advice}`
-  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
+  const verified = settings.lookup && held.mayHideEffect && await settings.lookup.verifyRelease(operation)
+  const result = await within(callTimeout, operation.record(verified || { outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {
     held.replace(problem(stop.problem, call.req, markers(false)))
@@ -182,7 +183,7 @@ async function finish(call, held, operation, settings) {
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
     held.replace(problem(outcomeUnknown(operation.canChange(result)), call.req, markers(false)))
   } else {
-    held.send(markers(false, result?.expires_at))
+    held.send(markers(false, verified ? undefined : result?.expires_at))
   }
   const sending = held.sent()
   if (sending) await within(settings.timeout, sending) // A client that does not read must not prevent a shutdown.

@@ -10,7 +10,7 @@
 const { createHash } = require('node:crypto')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
-const { addBounded, within } = require('./limits.cjs')
+const { addBounded, lookupTime, within } = require('./limits.cjs')
 const { Lookup, foundStep } = require('./lookups.cjs')
 const { noteError } = require('./nesting.cjs')
 const { Operation } = require('./operation.cjs')
@@ -84,7 +84,7 @@ class Step extends Operation {
     const { id: { key, account }, settings: { lookup, timeout } } = this
     if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
     const { attempt, request } = await this.client.get(key, this.options)
-    const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
+    const limit = lookupTime(Number(timeout))
     const { answer, found } = await new Lookup(lookup.find, { log: lookup.log }).ask({ key, account, request, attempt, within: `${limit}ms` })
     if (answer.response) return asStored(found, answer.response)
     throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })

@@ -38,6 +38,8 @@ const senders = {
 /** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
 class Watch {
   hasStarted = false // The route's handler has been called.
+  /** @type {() => boolean} reports whether the function that was entered last is certainly not the route's handler */
+  isInCheck = () => false
   mayFree = true // A status such as 429 means that nothing happened.
   #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
@@ -89,6 +91,12 @@ class Watch {
   /** @returns {boolean} whether an error was seen */
   get hasFailed() {
     return this.#errors.size > 0
+  }
+
+  /** @returns {boolean} whether the handler may have made the response itself, rather than a check or an error */
+  get mayHaveResponded() {
+    if (this.hasFailed) return this.hasStarted && this.#report === undefined
+    return this.hasStarted || !this.isInCheck()
   }
 
   /**
