@@ -117,6 +117,9 @@ const operationPending = isStopped => isStopped
   ? new OncedError('operation_pending', 'The request is stored, and waits for a person. Do not send it again with a new key.', { retry: 'stop' })
   : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
 
+/** @type {() => OncedError} */
+const alreadyPaid = () => new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
+
 /** @type {(code: unknown) => boolean} */
 const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
 
@@ -176,7 +179,7 @@ function readOptions(options = {}, defaults) {
     if (value === undefined) continue // The option has no default.
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
-      mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
+      mode: [['protect', 'observe', 'emergency'].includes(value), '"protect", "observe", or "emergency"'],
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [typeof value === 'function', 'a function of the request'],
       lookup: [typeof value === 'function', 'a function'],
@@ -434,7 +437,7 @@ function readOperationOptions(options, defaults) {
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
-    [steps && mode === 'observe', "steps cannot be combined with mode: 'observe', which lets every request run"],
+    [steps && mode && mode !== 'protect', `steps cannot be combined with mode: '${mode}', which lets duplicates run`],
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
@@ -4254,6 +4257,18 @@ class Payment {
   }
 
   /**
+   * Is like observe, but throws the refusal of an order that may be paid. It needs no cluster.
+   * @param {number} timeout of the operation
+   * @returns {Promise<PaymentField>}
+   */
+  async admit(timeout) {
+    const status = await this.#status(lookupTime(timeout))
+    if (status === 'unpaid' || status === 'failed') return { ...this.field, answer: { status } }
+    if (status === 'paid') throw alreadyPaid()
+    throw new OncedError('guard_in_progress', 'A payment of the order may still succeed.', { retry_after: 1 })
+  }
+
+  /**
    * Runs the lookup. After a failure, it logs the reason and returns "unknown".
    * @param {number} limit in milliseconds
    * @returns {Promise<string>}
@@ -7034,7 +7049,7 @@ async function identify(call, settings) {
   if (mayPass) account = requireAccount(await findAccount(), settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
   const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
-  if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
+  if (noOrder && (settings.mode !== 'protect' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -7122,9 +7137,7 @@ async function findWithoutOrder({ client, id, options }, wait) {
     if (record.state === 'expired') throw new OncedError('key_expired', 'the key was already used, and its response is no longer kept')
     const isSame = record.fingerprint === id.fingerprint ? !hasOtherTag(id, record.owner) : record.owner?.endsWith(id.tag)
     if (!isSame) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
-    if (record.order_status === 'paid') { // Its response is a placeholder.
-      throw new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
-    }
+    if (record.order_status === 'paid') throw alreadyPaid() // Its response is a placeholder.
     if (record.state === 'completed') return record
     if (record.state !== 'in_progress') throw Object.assign(outcomeUnknown(false), { status: 409 })
     if (performance.now() >= deadline) throw new OncedError('request_in_progress', 'the first request with this key is still running', { retry_after: 1 })
@@ -7214,6 +7227,7 @@ class Tally {
 //
 // With mode: 'observe', every request reaches its handler, and every response its client, as without the middleware.
 // Steps 2 and 4 run beside the handler. The results are counted, and reported to the cluster.
+// The mode 'emergency' is the same, except that it first refuses a payment whose order may be paid.
 
 const maxObserveDelay = 250 // before the handler
 const maxStalled = 100 // reserves that are in flight while the cluster is slow
@@ -7254,14 +7268,24 @@ class Observer {
    */
   async observe(call) {
     const { client, settings, tally } = this
-    if (observations.has(call.req)) return call.next() // The middleware is used twice.
+    const mayRefuse = settings.mode === 'emergency' && call.match?.rule.pays
+    const isObserved = observations.has(call.req) // The middleware is used twice.
+    if (isObserved && !mayRefuse) return call.next()
     const route = routeName(call)
     tally.reportAtClose(serverOf(call))
-    const id = await identify(call, settings).catch(error => {
+    let id, pays
+    try {
+      id = await identify(call, settings)
+      if (mayRefuse) pays = await id.payment.admit(settings.timeout)
+    } catch (error) {
+      if (mayRefuse) {
+        tally.add(route, isGuardRefusal(error) ? 'guarded' : 'refused')
+        return answer(call, refusal(error, call.req, settings.log))
+      }
       if (!(error instanceof OncedError)) settings.log.error('onced: an observed request is not recorded:', error)
-      return false
-    })
-    if (id === undefined || id && isProtected(call.req, id, settings.scope)) return call.next()
+      id = false
+    }
+    if (isObserved || id === undefined || id && isProtected(call.req, id, settings.scope)) return call.next()
     if (!id || shutdown.isStopping() || this.isStalled && this.reserving >= maxStalled) {
       tally.add(route, id ? 'unrecorded' : 'refused')
       return call.next()
@@ -7269,7 +7293,7 @@ class Observer {
     const observation = new Observation(this, new Operation(client, settings, id), route)
     observations.set(call.req, observation)
     delayClose(serverOf(call), observation.operation)
-    return observation.run(call)
+    return observation.run(call, pays)
   }
 }
 
@@ -7292,12 +7316,13 @@ class Observation {
 
   /**
    * @param {object} call the result of adapt
+   * @param {object} [pays] the result of Payment.admit, if the order has been looked up
    * @returns {Promise<unknown>}
    */
-  async run(call) {
+  async run(call, pays) {
     const { observer, observer: { settings } } = this
     const { payment } = this.operation.id
-    if (payment) this.#pays = await payment.observe() // A later lookup could find the handler's own payment.
+    if (payment) this.#pays = pays ?? await payment.observe() // A later lookup could find the handler's own payment.
     const counted = this.#count()
     if (!observer.isStalled && !await within(maxObserveDelay, counted)) observer.isStalled = true
     if (this.#isOver) return call.next()
@@ -7852,7 +7877,7 @@ function setUp(options) {
   const log = settings.log = options?.log ?? client.log
   /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
   const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
-  settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
+  settings.lookup = find && settings.mode === 'protect' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
   const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
   settings.warnings = new Warnings(client, log)
   const close = async () => {
@@ -7889,7 +7914,8 @@ function checkOptions({ account, client, nodes, token, clusterId, lookup, lookup
 function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
-  if (rule?.isGuarded && mode !== 'observe' && !isApplied) {
+  const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
+  if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
     return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
       `move ${option} to the option routes of the earlier one, or leave this route out of it`)
@@ -7908,7 +7934,7 @@ function checkNesting(outer, inner, rule) {
 function onced(options) {
   const { settings, client, close } = setUp(options)
   const { log } = settings
-  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const observer = settings.mode !== 'protect' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
@@ -8075,4 +8101,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.1092857c5a6cddfd')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.41cf4ee8c75739bf')] ??= module.exports

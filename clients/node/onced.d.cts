@@ -273,9 +273,10 @@ export interface MiddlewareOptions<Request = any>
   key?: (request: Request) => KeyID | null | undefined | Promise<KeyID | null | undefined>
   /**
    * With `"observe"`, every request passes as it would without the middleware, even if the cluster is down. The first
-   * one with each key is recorded, and the cluster counts the duplicates. Default: `"protect"`.
+   * one with each key is recorded, and the cluster counts the duplicates. `"emergency"` is the same, except that a request
+   * with `pays` runs only if the lookup of its order says `"unpaid"` or `"failed"`. Default: `"protect"`.
    */
-  mode?: 'protect' | 'observe'
+  mode?: 'protect' | 'observe' | 'emergency'
   /** Whether POST and PATCH requests without a key run, without protection. Default: `false`. */
   optional?: boolean
   /**

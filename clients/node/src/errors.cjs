@@ -68,6 +68,9 @@ const operationPending = isStopped => isStopped
   ? new OncedError('operation_pending', 'The request is stored, and waits for a person. Do not send it again with a new key.', { retry: 'stop' })
   : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
 
+/** @type {() => OncedError} */
+const alreadyPaid = () => new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
+
 /** @type {(code: unknown) => boolean} */
 const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
 
@@ -86,4 +89,7 @@ const isGuardRefusal = error => error?.name === 'OncedError' && isGuardCode(erro
  */
 const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object.assign(outcomeUnknown(canChange), { cause: error }) : error
 
-module.exports = { NotExecuted, OncedError, afterPossibleEffect, codes, errorTimes, isGuardCode, isGuardRefusal, operationPending, outcomeUnknown }
+module.exports = {
+  NotExecuted, OncedError, afterPossibleEffect, alreadyPaid, codes, errorTimes, isGuardCode, isGuardRefusal, operationPending,
+  outcomeUnknown,
+}

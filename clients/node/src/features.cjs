@@ -24,7 +24,7 @@ function readOperationOptions(options, defaults) {
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
-    [steps && mode === 'observe', "steps cannot be combined with mode: 'observe', which lets every request run"],
+    [steps && mode && mode !== 'protect', `steps cannot be combined with mode: '${mode}', which lets duplicates run`],
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],

@@ -32,7 +32,7 @@ async function identify(call, settings) {
   if (mayPass) account = requireAccount(await findAccount(), settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
   const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
-  if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
+  if (noOrder && (settings.mode !== 'protect' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +

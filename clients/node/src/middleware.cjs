@@ -26,7 +26,7 @@ const { UnmatchedCheck } = require('./unmatched.cjs')
 function onced(options) {
   const { settings, client, close } = setUp(options)
   const { log } = settings
-  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const observer = settings.mode !== 'protect' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)

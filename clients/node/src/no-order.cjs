@@ -1,7 +1,7 @@
 // Requests without a valid order, which their first attempt may have removed from the session.
 'use strict'
 
-const { OncedError, outcomeUnknown } = require('./errors.cjs')
+const { OncedError, alreadyPaid, outcomeUnknown } = require('./errors.cjs')
 const { sleep } = require('./limits.cjs')
 const { hasOtherTag } = require('./tags.cjs')
 
@@ -20,9 +20,7 @@ async function findWithoutOrder({ client, id, options }, wait) {
     if (record.state === 'expired') throw new OncedError('key_expired', 'the key was already used, and its response is no longer kept')
     const isSame = record.fingerprint === id.fingerprint ? !hasOtherTag(id, record.owner) : record.owner?.endsWith(id.tag)
     if (!isSame) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
-    if (record.order_status === 'paid') { // Its response is a placeholder.
-      throw new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
-    }
+    if (record.order_status === 'paid') throw alreadyPaid() // Its response is a placeholder.
     if (record.state === 'completed') return record
     if (record.state !== 'in_progress') throw Object.assign(outcomeUnknown(false), { status: 409 })
     if (performance.now() >= deadline) throw new OncedError('request_in_progress', 'the first request with this key is still running', { retry_after: 1 })

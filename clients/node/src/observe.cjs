@@ -2,16 +2,17 @@
 //
 // With mode: 'observe', every request reaches its handler, and every response its client, as without the middleware.
 // Steps 2 and 4 run beside the handler. The results are counted, and reported to the cluster.
+// The mode 'emergency' is the same, except that it first refuses a payment whose order may be paid.
 'use strict'
 
 const { hasLeft, isProtected, routeName, serverOf } = require('./call.cjs')
-const { OncedError } = require('./errors.cjs')
+const { OncedError, isGuardRefusal } = require('./errors.cjs')
 const { hasEvents } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
 const { callTimeout, recordTimeout, sleep, within } = require('./limits.cjs')
 const { toStore } = require('./marks.cjs')
 const { Operation } = require('./operation.cjs')
-const { headerEntries, storedHeaders } = require('./responses.cjs')
+const { answer, headerEntries, refusal, storedHeaders } = require('./responses.cjs')
 const { delayClose, shutdown } = require('./shutdown.cjs')
 const { Tally } = require('./tally.cjs')
 const { Watch } = require('./watch.cjs')
@@ -55,14 +56,24 @@ class Observer {
    */
   async observe(call) {
     const { client, settings, tally } = this
-    if (observations.has(call.req)) return call.next() // The middleware is used twice.
+    const mayRefuse = settings.mode === 'emergency' && call.match?.rule.pays
+    const isObserved = observations.has(call.req) // The middleware is used twice.
+    if (isObserved && !mayRefuse) return call.next()
     const route = routeName(call)
     tally.reportAtClose(serverOf(call))
-    const id = await identify(call, settings).catch(error => {
+    let id, pays
+    try {
+      id = await identify(call, settings)
+      if (mayRefuse) pays = await id.payment.admit(settings.timeout)
+    } catch (error) {
+      if (mayRefuse) {
+        tally.add(route, isGuardRefusal(error) ? 'guarded' : 'refused')
+        return answer(call, refusal(error, call.req, settings.log))
+      }
       if (!(error instanceof OncedError)) settings.log.error('onced: an observed request is not recorded:', error)
-      return false
-    })
-    if (id === undefined || id && isProtected(call.req, id, settings.scope)) return call.next()
+      id = false
+    }
+    if (isObserved || id === undefined || id && isProtected(call.req, id, settings.scope)) return call.next()
     if (!id || shutdown.isStopping() || this.isStalled && this.reserving >= maxStalled) {
       tally.add(route, id ? 'unrecorded' : 'refused')
       return call.next()
@@ -70,7 +81,7 @@ class Observer {
     const observation = new Observation(this, new Operation(client, settings, id), route)
     observations.set(call.req, observation)
     delayClose(serverOf(call), observation.operation)
-    return observation.run(call)
+    return observation.run(call, pays)
   }
 }
 
@@ -93,12 +104,13 @@ class Observation {
 
   /**
    * @param {object} call the result of adapt
+   * @param {object} [pays] the result of Payment.admit, if the order has been looked up
    * @returns {Promise<unknown>}
    */
-  async run(call) {
+  async run(call, pays) {
     const { observer, observer: { settings } } = this
     const { payment } = this.operation.id
-    if (payment) this.#pays = await payment.observe() // A later lookup could find the handler's own payment.
+    if (payment) this.#pays = pays ?? await payment.observe() // A later lookup could find the handler's own payment.
     const counted = this.#count()
     if (!observer.isStalled && !await within(maxObserveDelay, counted)) observer.isStalled = true
     if (this.#isOver) return call.next()

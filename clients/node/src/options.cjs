@@ -40,7 +40,7 @@ function readOptions(options = {}, defaults) {
     if (value === undefined) continue // The option has no default.
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
-      mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
+      mode: [['protect', 'observe', 'emergency'].includes(value), '"protect", "observe", or "emergency"'],
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [typeof value === 'function', 'a function of the request'],
       lookup: [typeof value === 'function', 'a function'],

@@ -4,8 +4,9 @@
 // reserve with the answer.
 'use strict'
 
-const { OncedError } = require('./errors.cjs')
+const { OncedError, alreadyPaid } = require('./errors.cjs')
 const { checkName } = require('./features.cjs')
+const { lookupTime } = require('./limits.cjs')
 const { maxQuestions } = require('./lookups.cjs')
 const { parseDuration } = require('./options.cjs')
 const { flawOfLabel, isPlainObject, labelText } = require('./subject.cjs')
@@ -93,6 +94,18 @@ class Payment {
   /** @returns {Promise<PaymentField>} the field for an operation that runs in any case, and therefore gets no question */
   async observe() {
     return { ...this.field, answer: { status: await this.#status(observedLookupTime) } }
+  }
+
+  /**
+   * Is like observe, but throws the refusal of an order that may be paid. It needs no cluster.
+   * @param {number} timeout of the operation
+   * @returns {Promise<PaymentField>}
+   */
+  async admit(timeout) {
+    const status = await this.#status(lookupTime(timeout))
+    if (status === 'unpaid' || status === 'failed') return { ...this.field, answer: { status } }
+    if (status === 'paid') throw alreadyPaid()
+    throw new OncedError('guard_in_progress', 'A payment of the order may still succeed.', { retry_after: 1 })
   }
 
   /**

@@ -31,7 +31,7 @@ function setUp(options) {
   const log = settings.log = options?.log ?? client.log
   /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
   const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
-  settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
+  settings.lookup = find && settings.mode === 'protect' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
   const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
   settings.warnings = new Warnings(client, log)
   const close = async () => {
@@ -68,7 +68,8 @@ function checkOptions({ account, client, nodes, token, clusterId, lookup, lookup
 function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
-  if (rule?.isGuarded && mode !== 'observe' && !isApplied) {
+  const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
+  if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
     return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
       `move ${option} to the option routes of the earlier one, or leave this route out of it`)

@@ -119,7 +119,7 @@ export interface Settings {
   timeLimit?: number
   onLapse?: 'hold' | 'retry'
   steps?: boolean
-  mode?: 'protect' | 'observe'
+  mode?: 'protect' | 'observe' | 'emergency'
   declined?: (result: unknown) => unknown
   lookup?: import('./lookups.cjs').Lookup
   onUnknown?: (event: UnknownEvent) => unknown

@@ -32,7 +32,7 @@ async function awaitState(key, state) {
 }
 
 test('mistyped options are refused', () => {
-  assert.throws(() => onced({ account: 'shared', mode: 'obsrve' }), /expected "protect" or "observe"/)
+  assert.throws(() => onced({ account: 'shared', mode: 'obsrve' }), /expected "protect", "observe", or "emergency"/)
   assert.throws(() => onced({ account: 'alice' }), /expected a function of the request, or "shared"/)
 })
 
