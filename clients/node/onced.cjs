@@ -7118,6 +7118,53 @@ const sortMembers = (_, value) => {
   return isObject ? Object.fromEntries(Object.entries(value).sort(byName)) : value
 }
 
+// ---- koa-prefix.cjs -------------------------------------------------------------------------------------------------
+//
+// Keeps @koa/router from skipping the middleware.
+//
+// Its routes ignore case, but the layers of router.use do not. With the prefix /api, a request for /API/charge reaches the
+// handler without passing onced or the authentication. That can be the first request, and a function can hide the
+// middleware from its router, so this module corrects the class of the layers before any request arrives.
+
+/** @type {Set<string>} */
+const koaImporters = new Set()
+
+/**
+ * Corrects the routers that the program and the file that has created a middleware would import.
+ * @param {string} [creator] a path, or the URL of an ES module
+ */
+function correctKoaRouters(creator = '') {
+  if (koaImporters.has(creator)) return
+  koaImporters.add(creator)
+  const extensions = creator.startsWith('file:') ? ['.js', '.mjs'] : ['.js']
+  for (const file of [creator, resolvePath(process.argv[1] ?? 'index.js')]) {
+    for (const name of ['@koa/router', 'koa-router']) {
+      try {
+        const load = createRequire(file)
+        for (const extension of extensions) {
+          const loaded = load(load.resolve(name).replace(/\.js$/, extension))
+          correctKoaLayers(new (loaded.default ?? loaded)().use(() => {}))
+        }
+      } catch {
+        // The package is missing, or a bundle hides it. A request that reaches the middleware then shows its router.
+      }
+    }
+  }
+}
+
+/** @param {any} router any router of the class */
+function correctKoaLayers(router) {
+  const layer = router?.stack?.[0] && Object.getPrototypeOf(router.stack[0])
+  if (typeof layer?.match !== 'function' || !isFirstVisit(layer)) return
+  const { match } = layer
+  /** @type {(this: any, path: string) => boolean} */
+  layer.match = function (path) {
+    if (match.call(this, path)) return true
+    const isPrefix = this.methods.length === 0 && this.opts.pathAsRegExp && typeof this.path === 'string'
+    return Boolean(isPrefix) && !this.opts.sensitive && new RegExp(`^${this.path}`, 'i').test(path)
+  }
+}
+
 // ---- no-order.cjs ---------------------------------------------------------------------------------------------------
 //
 // Requests without a valid order, which their first attempt may have removed from the session.
@@ -7939,6 +7986,7 @@ function onced(options) {
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
+  correctKoaRouters(creator)
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
@@ -7951,6 +7999,7 @@ function onced(options) {
   function oncedMiddleware(request, response, next) {
     const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
+    if (call.framework === 'koa') correctKoaLayers(request.router)
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
@@ -8101,4 +8150,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.41cf4ee8c75739bf')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.a36ff8faeda28605')] ??= module.exports

@@ -7,6 +7,7 @@ const { OncedError, outcomeUnknown } = require('./errors.cjs')
 const { checkGetRoutes } = require('./get-routes.cjs')
 const { HeldResponse } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
+const { correctKoaLayers, correctKoaRouters } = require('./koa-prefix.cjs')
 const { callTimeout, within } = require('./limits.cjs')
 const { frames } = require('./nesting.cjs')
 const { findWithoutOrder } = require('./no-order.cjs')
@@ -31,6 +32,7 @@ function onced(options) {
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
+  correctKoaRouters(creator)
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
@@ -43,6 +45,7 @@ function onced(options) {
   function oncedMiddleware(request, response, next) {
     const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
+    if (call.framework === 'koa') correctKoaLayers(request.router)
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
