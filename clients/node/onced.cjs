@@ -5365,7 +5365,8 @@ class MemoryClient extends Client {
  * @param {HeldResponse} held
  * @returns {Promise<void>}
  */
-async function runKoa({ request: ctx, req, res, next, middleware }, watch, held) {
+async function runKoa(call, watch, held) {
+  const { request: ctx, req, res, next, middleware } = call
   // Koa omits the body, or the response to an error, if the connection is not writable.
   const isWritable = () => Reflect.get(Object.getPrototypeOf(ctx.response), 'writable', ctx.response)
   const writable = () => held.hidesDisconnect ? !res.writableEnded : isWritable()
@@ -5401,12 +5402,33 @@ async function runKoa({ request: ctx, req, res, next, middleware }, watch, held)
   const dispatch = i => rest[i](ctx, async () => dispatch(i + 1))
   await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
   for (const error of raised) watch.passOn(error)
+  call.mayBeComposed = () => mayBeComposed(ctx, watch)
   // Only an error of earlier middleware can still change a success. An unwrapped function can have caught an error.
   if (ctx.status < 300 || !enteredKoaRoutes.has(watch) && koaStepsAfter(ctx, middleware) > 1) watch.mayFree = false
 }
 
 /** @type {WeakSet<Watch>} those for which a wrapped function of a router has run */
 const enteredKoaRoutes = new WeakSet()
+
+/** @type {WeakMap<Watch, Function>} the wrapped function that was entered last */
+const lastKoaSteps = new WeakMap()
+
+/**
+ * Reports whether the handler may be inside koa-compose, where an error handler can turn its error into a response unseen.
+ * All functions that it returns have the same code.
+ * @param {any} ctx
+ * @param {Watch} watch
+ * @returns {boolean}
+ */
+function mayBeComposed(ctx, watch) {
+  const code = String(ctx.app.compose?.([]))
+  const isComposed = step => String(step[unwrapped] ?? step) === code
+  if (lastKoaSteps.has(watch)) return isComposed(lastKoaSteps.get(watch)) && !watch.isInCheck()
+  // The function that contains the handler was entered before the middleware, or before it was wrapped.
+  const routes = koaLayers(ctx).filter(({ methods }) => methods.length > 0)
+  if (routes.length > 0) return routes.some(({ stack }) => isComposed(stack.at(-1)))
+  return ctx.app.middleware.some(step => isComposed(step) && !koaPrecedesRoute(ctx, step))
+}
 
 /**
  * Returns how many functions of the request's router follow the middleware.
@@ -5493,6 +5515,7 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
   if (step[unwrapped]) return step
   const observe = async (watch, ctx, next) => {
     if (isHandler) watch.start()
+    lastKoaSteps.set(watch, step)
     watch.isInCheck = () => !isHandler && precedesHandler(ctx, proxy)
     if (precedesHandler !== koaPrecedesRoute) enteredKoaRoutes.add(watch)
     let hasCaught = false
@@ -5910,7 +5933,7 @@ const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
   Hono: 'call client.once in the handler instead',
-  Koa: 'add the middleware to Koa, and give a mounted application a router',
+  Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12 with Node.js 20.19 or later',
 }
 
@@ -6004,7 +6027,7 @@ class Watch {
       const isReported = () => res.hasHeader('onced-outcome') ||
         headerEntries(rest.find(argument => typeof argument === 'object')).some(([name]) => /^onced-outcome$/i.test(name))
       const frees = outcomeOf(Number(status)) === 'not-executed' || this.#opensGuard(status) && status !== 402
-      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, callersOf(check))
+      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, Number(status), callersOf(check))
       if (framework) this.miss(framework)
       return writeHead.call(res, status, ...rest)
     }
@@ -6104,12 +6127,14 @@ const isBehindMiddie = ({ framework, res }) => framework === 'express' && Boolea
 /**
  * Returns the name of the framework that sends a response if its errors are not watched.
  * @param {any} call the result of adapt
+ * @param {number} status
  * @param {{ file: string }[]} callers
  * @returns {string | undefined}
  */
-function unwatchedFramework(call, callers) {
+function unwatchedFramework(call, status, callers) {
   const { framework, request } = call
   if (framework === 'koa' && request.mountPath && !request._matchedRoute) return 'Koa' // koa-mount hides its functions.
+  if (status !== 401 && call.mayBeComposed?.()) return 'Koa' // A forged webhook must not block the key of the real one.
   const watched = call.fastify || isBehindMiddie(call) ? 'fastify' : framework
   return Object.keys(senders).find(name => name.toLowerCase() !== watched && callers.some(({ file }) => senders[name].test(file)))
 }
@@ -8150,4 +8175,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.a36ff8faeda28605')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.80f3aeed397ca713')] ??= module.exports

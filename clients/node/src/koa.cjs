@@ -10,7 +10,8 @@ const { watches } = require('./watches.cjs')
  * @param {HeldResponse} held
  * @returns {Promise<void>}
  */
-async function runKoa({ request: ctx, req, res, next, middleware }, watch, held) {
+async function runKoa(call, watch, held) {
+  const { request: ctx, req, res, next, middleware } = call
   // Koa omits the body, or the response to an error, if the connection is not writable.
   const isWritable = () => Reflect.get(Object.getPrototypeOf(ctx.response), 'writable', ctx.response)
   const writable = () => held.hidesDisconnect ? !res.writableEnded : isWritable()
@@ -46,12 +47,33 @@ async function runKoa({ request: ctx, req, res, next, middleware }, watch, held)
   const dispatch = i => rest[i](ctx, async () => dispatch(i + 1))
   await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
   for (const error of raised) watch.passOn(error)
+  call.mayBeComposed = () => mayBeComposed(ctx, watch)
   // Only an error of earlier middleware can still change a success. An unwrapped function can have caught an error.
   if (ctx.status < 300 || !enteredKoaRoutes.has(watch) && koaStepsAfter(ctx, middleware) > 1) watch.mayFree = false
 }
 
 /** @type {WeakSet<Watch>} those for which a wrapped function of a router has run */
 const enteredKoaRoutes = new WeakSet()
+
+/** @type {WeakMap<Watch, Function>} the wrapped function that was entered last */
+const lastKoaSteps = new WeakMap()
+
+/**
+ * Reports whether the handler may be inside koa-compose, where an error handler can turn its error into a response unseen.
+ * All functions that it returns have the same code.
+ * @param {any} ctx
+ * @param {Watch} watch
+ * @returns {boolean}
+ */
+function mayBeComposed(ctx, watch) {
+  const code = String(ctx.app.compose?.([]))
+  const isComposed = step => String(step[unwrapped] ?? step) === code
+  if (lastKoaSteps.has(watch)) return isComposed(lastKoaSteps.get(watch)) && !watch.isInCheck()
+  // The function that contains the handler was entered before the middleware, or before it was wrapped.
+  const routes = koaLayers(ctx).filter(({ methods }) => methods.length > 0)
+  if (routes.length > 0) return routes.some(({ stack }) => isComposed(stack.at(-1)))
+  return ctx.app.middleware.some(step => isComposed(step) && !koaPrecedesRoute(ctx, step))
+}
 
 /**
  * Returns how many functions of the request's router follow the middleware.
@@ -138,6 +160,7 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
   if (step[unwrapped]) return step
   const observe = async (watch, ctx, next) => {
     if (isHandler) watch.start()
+    lastKoaSteps.set(watch, step)
     watch.isInCheck = () => !isHandler && precedesHandler(ctx, proxy)
     if (precedesHandler !== koaPrecedesRoute) enteredKoaRoutes.add(watch)
     let hasCaught = false

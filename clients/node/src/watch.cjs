@@ -24,7 +24,7 @@ const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
   Hono: 'call client.once in the handler instead',
-  Koa: 'add the middleware to Koa, and give a mounted application a router',
+  Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12 with Node.js 20.19 or later',
 }
 
@@ -118,7 +118,7 @@ class Watch {
       const isReported = () => res.hasHeader('onced-outcome') ||
         headerEntries(rest.find(argument => typeof argument === 'object')).some(([name]) => /^onced-outcome$/i.test(name))
       const frees = outcomeOf(Number(status)) === 'not-executed' || this.#opensGuard(status) && status !== 402
-      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, callersOf(check))
+      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, Number(status), callersOf(check))
       if (framework) this.miss(framework)
       return writeHead.call(res, status, ...rest)
     }
@@ -218,12 +218,14 @@ const isBehindMiddie = ({ framework, res }) => framework === 'express' && Boolea
 /**
  * Returns the name of the framework that sends a response if its errors are not watched.
  * @param {any} call the result of adapt
+ * @param {number} status
  * @param {{ file: string }[]} callers
  * @returns {string | undefined}
  */
-function unwatchedFramework(call, callers) {
+function unwatchedFramework(call, status, callers) {
   const { framework, request } = call
   if (framework === 'koa' && request.mountPath && !request._matchedRoute) return 'Koa' // koa-mount hides its functions.
+  if (status !== 401 && call.mayBeComposed?.()) return 'Koa' // A forged webhook must not block the key of the real one.
   const watched = call.fastify || isBehindMiddie(call) ? 'fastify' : framework
   return Object.keys(senders).find(name => name.toLowerCase() !== watched && callers.some(({ file }) => senders[name].test(file)))
 }
