@@ -1239,15 +1239,17 @@ function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members },
 // An error speaks only for its own operation.
 //
 // A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
-// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
-// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
-// its call, because unrelated calls can share such a constant.
+// Two things reveal where it comes from: the asynchronous context, and the time at which it has left its call. A queue
+// can lose the context. Unrelated calls can share an error that is older than they are, so a copy leaves the call instead.
 
 /** @type {AsyncLocalStorage<Frame>} shared by all copies of this file */
 const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new AsyncLocalStorage()
 
 /** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
 const throwers = new WeakMap()
+
+/** @type {Map<number, number>} when a failure with each status has last left a call, in any context */
+const statusTimes = new Map()
 
 /** Frame is one run of a user's function, step, lookup, or handler. */
 class Frame {
@@ -1265,6 +1267,15 @@ class Frame {
   isInner(error) {
     if (!speaksForCall(error)) return false
     return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
+  }
+
+  /**
+   * Reports whether a status can be that of an inner call that has lost its context. Anyone can cause a 401, so it does
+   * not count.
+   * @type {(status: number) => boolean}
+   */
+  mayPassOn(status) {
+    return status !== 401 && Number(statusTimes.get(status)) > this.began
   }
 
   /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
@@ -1294,12 +1305,15 @@ async function noteError(call, owner) {
   const began = ++errorTimes.now
   try {
     return await call()
-  } catch (/** @type {any} */ error) {
+  } catch (/** @type {any} */ thrown) {
+    const isShared = Number(errorTimes.created.get(thrown)) < began
+    const error = isShared ? Object.setPrototypeOf(new Error(thrown.message), thrown) : thrown
+    if (!speaksForCall(error) && !isGuardRefusal(error)) throw error
     const outer = frames.getStore()
-    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
+    if (outer?.mayHaveEffect) outer.lastError = error
+    if (!owner) statusTimes.set(error.status, ++errorTimes.now)
     if (!speaksForCall(error)) throw error
-    const isShared = Number(errorTimes.created.get(error)) < began
-    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
+    errorTimes.left.set(error, ++errorTimes.now)
     outer?.errors.set(error, true)
     if (owner) owner.errors.set(error, false)
     else outer?.statuses.add(error.status)
@@ -6103,6 +6117,7 @@ class Watch {
     const outcome = outcomeOf(status, report)
     const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
     if (report === undefined && frees && this.frame?.lastError) return 'unknown'
+    if (report === undefined && frees && this.frame?.mayPassOn(status) && this.mayHaveResponded) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
@@ -8175,4 +8190,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.80f3aeed397ca713')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.45db0f7623cf2d36')] ??= module.exports

@@ -1,9 +1,8 @@
 // An error speaks only for its own operation.
 //
 // A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
-// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
-// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
-// its call, because unrelated calls can share such a constant.
+// Two things reveal where it comes from: the asynchronous context, and the time at which it has left its call. A queue
+// can lose the context. Unrelated calls can share an error that is older than they are, so a copy leaves the call instead.
 'use strict'
 
 const { AsyncLocalStorage } = require('node:async_hooks')
@@ -14,6 +13,9 @@ const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new 
 
 /** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
 const throwers = new WeakMap()
+
+/** @type {Map<number, number>} when a failure with each status has last left a call, in any context */
+const statusTimes = new Map()
 
 /** Frame is one run of a user's function, step, lookup, or handler. */
 class Frame {
@@ -31,6 +33,15 @@ class Frame {
   isInner(error) {
     if (!speaksForCall(error)) return false
     return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
+  }
+
+  /**
+   * Reports whether a status can be that of an inner call that has lost its context. Anyone can cause a 401, so it does
+   * not count.
+   * @type {(status: number) => boolean}
+   */
+  mayPassOn(status) {
+    return status !== 401 && Number(statusTimes.get(status)) > this.began
   }
 
   /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
@@ -60,12 +71,15 @@ async function noteError(call, owner) {
   const began = ++errorTimes.now
   try {
     return await call()
-  } catch (/** @type {any} */ error) {
+  } catch (/** @type {any} */ thrown) {
+    const isShared = Number(errorTimes.created.get(thrown)) < began
+    const error = isShared ? Object.setPrototypeOf(new Error(thrown.message), thrown) : thrown
+    if (!speaksForCall(error) && !isGuardRefusal(error)) throw error
     const outer = frames.getStore()
-    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
+    if (outer?.mayHaveEffect) outer.lastError = error
+    if (!owner) statusTimes.set(error.status, ++errorTimes.now)
     if (!speaksForCall(error)) throw error
-    const isShared = Number(errorTimes.created.get(error)) < began
-    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
+    errorTimes.left.set(error, ++errorTimes.now)
     outer?.errors.set(error, true)
     if (owner) owner.errors.set(error, false)
     else outer?.statuses.add(error.status)
