@@ -1715,6 +1715,9 @@ const keptBodies = new WeakMap()
  */
 const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
 
+/** @type {(line: [string, string]) => boolean} */
+const isCookie = ([name]) => name === 'set-cookie'
+
 /** @type {(response: Response) => Promise<void>} reads the body for responseType */
 async function keepBody(response) {
   if (keptBodies.has(response)) return
@@ -1739,13 +1742,14 @@ const responseType = {
   /** @type {(response: Response) => ResponseJSON} */
   toJSON(response) {
     const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
     const headers = [...response.headers].filter(([name]) => !stale.includes(name))
     return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
   },
 
-  /** @type {(json: ResponseJSON) => Response} */
-  from({ status, headers, body_base64: base64, body_omitted: reason }) {
+  /** @type {(json: ResponseJSON, cookies?: [string, string][]) => Response} Earlier releases have stored their cookies. */
+  from({ status, headers: stored, body_base64: base64, body_omitted: reason }, cookies = []) {
+    const headers = [...stored.filter(line => !isCookie(line)), ...cookies]
     if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
     if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
     if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
@@ -1766,7 +1770,10 @@ const responseType = {
 const typesPrefix = 'js1:'
 const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
 
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+/** The property of an encoded result with the cookies of each Response in it. They are not stored, and only the first call gets them. */
+const firstCookies = Symbol('cookies')
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any, cookies?: any): unknown }>} */
 const extraTypes = {
   undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
   ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
@@ -1800,6 +1807,8 @@ function extraTypeOf(value) {
 function responseOf(result) {
   const headers = { 'content-type': 'application/json' }
   const entries = []
+  /** @type {unknown[]} */
+  const cookies = []
   let distance = 0
   const note = (...entry) => {
     entries.push([distance, ...entry])
@@ -1812,6 +1821,7 @@ function responseOf(result) {
     if (isDropped && !Array.isArray(this)) return undefined
     if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
     else if (type) note(type)
+    if (type === 'Response') cookies.push([...original.headers].filter(isCookie))
     const value = type ? extraTypes[type].toJSON(original) : json
     const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
     const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
@@ -1825,7 +1835,7 @@ function responseOf(result) {
     const list = Buffer.from(JSON.stringify(entries))
     const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
     if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body, [firstCookies]: cookies }
   } catch {
     return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
   }
@@ -1837,9 +1847,10 @@ const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLower
 /**
  * Returns the result that a response stores.
  * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @param {any} [encoded] the result of responseOf, for the first call
  * @returns {unknown}
  */
-function resultOf(response) {
+function resultOf(response, encoded) {
   const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
   if (response.body_omitted) {
     const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
@@ -1850,13 +1861,14 @@ function resultOf(response) {
   if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
   const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
   const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  const cookies = [...encoded?.[firstCookies] ?? []]
   let distance = 0
   const restore = value => {
     const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
     distance = type ? 1 : distance + 1
     for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
     if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
+    return type ? extraTypes[type].from(value, type === 'Response' ? cookies.shift() : undefined) : value
   }
   return restore(json)
 }
@@ -2889,7 +2901,7 @@ function checkResult(value) {
 }
 
 /** @type {(value: unknown, response: Response) => unknown} returns a result as its replays will */
-const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response, response)
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
@@ -8190,4 +8202,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.45db0f7623cf2d36')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.dfbd2673183df913')] ??= module.exports

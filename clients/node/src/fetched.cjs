@@ -19,6 +19,9 @@ const keptBodies = new WeakMap()
  */
 const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
 
+/** @type {(line: [string, string]) => boolean} */
+const isCookie = ([name]) => name === 'set-cookie'
+
 /** @type {(response: Response) => Promise<void>} reads the body for responseType */
 async function keepBody(response) {
   if (keptBodies.has(response)) return
@@ -43,13 +46,14 @@ const responseType = {
   /** @type {(response: Response) => ResponseJSON} */
   toJSON(response) {
     const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
     const headers = [...response.headers].filter(([name]) => !stale.includes(name))
     return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
   },
 
-  /** @type {(json: ResponseJSON) => Response} */
-  from({ status, headers, body_base64: base64, body_omitted: reason }) {
+  /** @type {(json: ResponseJSON, cookies?: [string, string][]) => Response} Earlier releases have stored their cookies. */
+  from({ status, headers: stored, body_base64: base64, body_omitted: reason }, cookies = []) {
+    const headers = [...stored.filter(line => !isCookie(line)), ...cookies]
     if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
     if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
     if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
@@ -58,4 +62,4 @@ const responseType = {
   },
 }
 
-module.exports = { isResponse, keepBody, responseType }
+module.exports = { isCookie, isResponse, keepBody, responseType }

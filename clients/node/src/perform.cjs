@@ -31,7 +31,7 @@ function checkResult(value) {
 }
 
 /** @type {(value: unknown, response: Response) => unknown} returns a result as its replays will */
-const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response, response)
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {

@@ -10,13 +10,16 @@ const { types: is } = require('node:util')
 const zlib = require('node:zlib')
 const { bytesOf } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
-const { responseType } = require('./fetched.cjs')
+const { isCookie, responseType } = require('./fetched.cjs')
 const { maxDecoded } = require('./limits.cjs')
 
 const typesPrefix = 'js1:'
 const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
 
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+/** The property of an encoded result with the cookies of each Response in it. They are not stored, and only the first call gets them. */
+const firstCookies = Symbol('cookies')
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any, cookies?: any): unknown }>} */
 const extraTypes = {
   undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
   ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
@@ -50,6 +53,8 @@ function extraTypeOf(value) {
 function responseOf(result) {
   const headers = { 'content-type': 'application/json' }
   const entries = []
+  /** @type {unknown[]} */
+  const cookies = []
   let distance = 0
   const note = (...entry) => {
     entries.push([distance, ...entry])
@@ -62,6 +67,7 @@ function responseOf(result) {
     if (isDropped && !Array.isArray(this)) return undefined
     if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
     else if (type) note(type)
+    if (type === 'Response') cookies.push([...original.headers].filter(isCookie))
     const value = type ? extraTypes[type].toJSON(original) : json
     const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
     const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
@@ -75,7 +81,7 @@ function responseOf(result) {
     const list = Buffer.from(JSON.stringify(entries))
     const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
     if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body, [firstCookies]: cookies }
   } catch {
     return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
   }
@@ -87,9 +93,10 @@ const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLower
 /**
  * Returns the result that a response stores.
  * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @param {any} [encoded] the result of responseOf, for the first call
  * @returns {unknown}
  */
-function resultOf(response) {
+function resultOf(response, encoded) {
   const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
   if (response.body_omitted) {
     const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
@@ -100,13 +107,14 @@ function resultOf(response) {
   if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
   const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
   const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  const cookies = [...encoded?.[firstCookies] ?? []]
   let distance = 0
   const restore = value => {
     const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
     distance = type ? 1 : distance + 1
     for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
     if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
+    return type ? extraTypes[type].from(value, type === 'Response' ? cookies.shift() : undefined) : value
   }
   return restore(json)
 }
