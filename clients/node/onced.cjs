@@ -1260,7 +1260,7 @@ class Frame {
   statuses = new Set()
   /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
   lastError
-  /** It is a protected handler without steps, and has not responded yet. */
+  /** It is a handler, a function, or a step that has no steps itself, and has not ended yet. */
   mayHaveEffect = false
 
   /** @type {(error: any) => boolean} reports whether an error is from an inner call */
@@ -1319,6 +1319,12 @@ async function noteError(call, owner) {
     else outer?.statuses.add(error.status)
     throw error
   }
+}
+
+/** @type {(status: number) => void} notes that a call returns a Response that is a failure */
+function noteStatus(status) {
+  statusTimes.set(status, ++errorTimes.now)
+  frames.getStore()?.statuses.add(status)
 }
 
 // ---- outage.cjs -----------------------------------------------------------------------------------------------------
@@ -1607,6 +1613,68 @@ function readShare(share, isValid, wait) {
   throw Object.assign(error, { uncertain: false })
 }
 
+// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
+//
+// A standard Response as the result of a function.
+//
+// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
+
+/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
+
+const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
+
+/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
+const keptBodies = new WeakMap()
+
+/**
+ * It avoids instanceof, because packages such as that of Hono replace the global class.
+ * @type {(value: any) => value is Response}
+ */
+const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
+
+/** @type {(line: [string, string]) => boolean} */
+const isCookie = ([name]) => name === 'set-cookie'
+
+/** @type {(response: Response) => Promise<void>} reads the body for responseType */
+async function keepBody(response) {
+  if (keptBodies.has(response)) return
+  const read = async () => {
+    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
+    const chunks = []
+    let size = 0
+    for await (const chunk of response.body ?? []) {
+      size += chunk.length
+      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
+      chunks.push(chunk)
+    }
+    return { body_base64: Buffer.concat(chunks).toString('base64') }
+  }
+  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
+}
+
+/** The entry of extraTypes. */
+const responseType = {
+  has: isResponse,
+
+  /** @type {(response: Response) => ResponseJSON} */
+  toJSON(response) {
+    const isDecoded = Boolean(response.url) // by fetch
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
+    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
+  },
+
+  /** @type {(json: ResponseJSON, cookies?: [string, string][]) => Response} Earlier releases have stored their cookies. */
+  from({ status, headers: stored, body_base64: base64, body_omitted: reason }, cookies = []) {
+    const headers = [...stored.filter(line => !isCookie(line)), ...cookies]
+    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
+    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
+    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
+    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
+    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
+  },
+}
+
 // ---- marks.cjs ------------------------------------------------------------------------------------------------------
 //
 // Marks tell guards whether a completed operation had an effect, whatever its status. A mark is the header
@@ -1694,183 +1762,6 @@ function shorten(response) {
 function declines({ status, headers = [] }) {
   const marks = headers.filter(([name]) => name.toLowerCase() === 'onced-outcome')
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
-}
-
-// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
-//
-// A standard Response as the result of a function.
-//
-// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
-
-/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
-
-const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
-
-/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
-const keptBodies = new WeakMap()
-
-/**
- * It avoids instanceof, because packages such as that of Hono replace the global class.
- * @type {(value: any) => value is Response}
- */
-const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
-
-/** @type {(line: [string, string]) => boolean} */
-const isCookie = ([name]) => name === 'set-cookie'
-
-/** @type {(response: Response) => Promise<void>} reads the body for responseType */
-async function keepBody(response) {
-  if (keptBodies.has(response)) return
-  const read = async () => {
-    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
-    const chunks = []
-    let size = 0
-    for await (const chunk of response.body ?? []) {
-      size += chunk.length
-      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
-      chunks.push(chunk)
-    }
-    return { body_base64: Buffer.concat(chunks).toString('base64') }
-  }
-  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
-}
-
-/** The entry of extraTypes. */
-const responseType = {
-  has: isResponse,
-
-  /** @type {(response: Response) => ResponseJSON} */
-  toJSON(response) {
-    const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
-    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
-    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
-  },
-
-  /** @type {(json: ResponseJSON, cookies?: [string, string][]) => Response} Earlier releases have stored their cookies. */
-  from({ status, headers: stored, body_base64: base64, body_omitted: reason }, cookies = []) {
-    const headers = [...stored.filter(line => !isCookie(line)), ...cookies]
-    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
-    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
-    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
-    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
-    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
-  },
-}
-
-// ---- results.cjs ----------------------------------------------------------------------------------------------------
-//
-// The results of Client.once.
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** The property of an encoded result with the cookies of each Response in it. They are not stored, and only the first call gets them. */
-const firstCookies = Symbol('cookies')
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any, cookies?: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-  Response: responseType,
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  /** @type {unknown[]} */
-  const cookies = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
-    else if (type) note(type)
-    if (type === 'Response') cookies.push([...original.headers].filter(isCookie))
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body, [firstCookies]: cookies }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/** @type {(response: { headers?: string[][] }) => boolean} */
-const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @param {any} [encoded] the result of responseOf, for the first call
- * @returns {unknown}
- */
-function resultOf(response, encoded) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  const cookies = [...encoded?.[firstCookies] ?? []]
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value, type === 'Response' ? cookies.shift() : undefined) : value
-  }
-  return restore(json)
 }
 
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
@@ -2058,71 +1949,6 @@ function encodeValue(read, depth, token = read()) {
   }
   if (token[0] === '"') return 's' + withLength(string())
   return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
-}
-
-// ---- tags.cjs -------------------------------------------------------------------------------------------------------
-//
-// Tags.
-//
-// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
-// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
-// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
-// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
-
-/**
- * Returns the tag of a fingerprint.
- * @param {string} content
- * @returns {string}
- */
-const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
-
-/**
- * Returns the fingerprint and the tag for the request of Client.once.
- * @param {unknown} request
- * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
- */
-function identifyValue(request) {
-  const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
-  const encode = types => JSON.stringify(request, (_, value) => {
-    const type = extraTypeOf(value)
-    if (!types.includes(type)) return value
-    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
-    return { ['\0' + type]: items || String(value) }
-  })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
-  const content = digest(text)
-  const tag = tagOf(wholeText === text ? content : digest(wholeText))
-  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
-  return { fingerprint: content, tag, needsTag }
-}
-
-/** @type {(id: import('./types.cjs').Identity, owner?: string) => boolean} whether a record with the same fingerprint is for another request */
-const hasOtherTag = (id, owner = '') => Boolean(id.needsTag) && /~[\w-]{22}$/.test(owner) && !owner.endsWith(id.tag)
-
-// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
-//
-// Calls onUnknown.
-
-/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
-
-/** @type {Set<string>} the attempts that a callback already knows */
-const announced = new Set()
-
-/**
- * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
- * @param {{ client: Backend, settings: Settings }} operation
- * @param {UnknownEvent} event
- * @param {number | undefined} token of the attempt, whose number starts again after a release
- */
-function announceUnknown({ client, settings }, event, token) {
-  const { onUnknown = client.onUnknown, log = client.log } = settings
-  if (!onUnknown) return
-  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
-  if (announced.has(id)) return
-  addBounded(announced, id)
-  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 // ---- watches.cjs ----------------------------------------------------------------------------------------------------
@@ -2338,6 +2164,512 @@ function readAhead(req, max, keepsAll) {
     })
     req.read(0)
   })
+}
+
+// ---- pages.cjs ------------------------------------------------------------------------------------------------------
+//
+// Pages for browsers.
+//
+// The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
+// nothing happened.
+
+/** @type {(req: http.IncomingMessage) => boolean} whether a browser shows the response as a page */
+function isNavigation(req) {
+  const [mode] = headerLines(req, 'sec-fetch-mode') // Browsers send it only over HTTPS and to localhost.
+  return mode ? mode === 'navigate' : /^text\/html,application\/xhtml\+xml/.test(headerLines(req, 'accept')[0])
+}
+
+const nextSteps = {
+  reload: 'Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over.',
+  checkFirst: 'If you have tried this before, check whether it went through before you start over.',
+  contact: 'Do not start over until you have checked your account or contacted us.',
+}
+
+/** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
+const pageTexts = [
+  ['idempotency_conflict', 'This form was already sent',
+    'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
+  ['key_expired', 'This form was already sent',
+    'That request may have gone through, but its result is no longer available.', nextSteps.contact],
+  ['response_not_kept', 'This request was already sent',
+    'Your request was processed, but we cannot show its result again.', nextSteps.contact],
+  ['guard_already_done', 'This has already been done',
+    'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
+  ['guard_in_progress same_key', 'We are still working on an earlier request',
+    'It is for the same thing, so this one has to wait.', nextSteps.reload],
+  ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
+    'It was for the same thing, and may have gone through.', nextSteps.reload],
+  ['guard_outcome_unknown', 'We could not confirm an earlier request',
+    'It was for the same thing, and may have gone through.', nextSteps.contact],
+  ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
+  ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
+  ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
+  ['same_key', 'Please try again in a moment', 'We cannot complete your request right now.', nextSteps.reload],
+  ['unauthenticated', 'Please sign in', 'You are not signed in, or your session has ended.', nextSteps.checkFirst],
+  ['request_too_large', 'This form is too large',
+    'Go back, and choose smaller files or enter less text.', nextSteps.checkFirst],
+  ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
+]
+
+/** @type {(req: http.IncomingMessage) => string} returns the page that sent a request, or "/"; it never leads to another host */
+function backLink(req) {
+  const [, host, path] = /^https?:\/\/([^/]+)(\/[\w%?~-][!-~]*)$/.exec(headerLines(req, 'referer')[0]) ?? []
+  return ['host', ':authority'].some(name => headerLines(req, name).includes(host)) ? path : '/'
+}
+
+/** @type {(error: OncedError, req: http.IncomingMessage) => string} */
+function pageOf({ code, retry, detail }, req) {
+  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
+  const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
+  const escape = (/** @type {unknown} */ text) => String(text).replace(/[<>&'"]/g, sign => entities[sign])
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>${title}</title>
+<style>
+body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
+h1 { font-size: 1.625rem; line-height: 1.25 }
+footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
+</style>
+<main>
+<h1>${title}</h1>
+<p>${what}</p>
+<p>${next}</p>
+<p><a href="${escape(backLink(req))}">Back to the website</a></p>
+</main>
+<footer>
+<p>Details for support: <code>${code}</code>: ${escape(detail)}</p>
+<p></p>
+</footer>
+</html>
+`
+}
+
+// ---- responses.cjs --------------------------------------------------------------------------------------------------
+//
+// Responses.
+//
+// Headers are objects with names in lower case, as in res.getHeaders(). The API has an array of lines.
+
+/** Returns the outcome of a handler from its status, and from the header Onced-Outcome if it is set. */
+function outcomeOf(status, report) {
+  if (String(report) === 'declined') return 'executed' // Its response is the result.
+  if (report !== undefined) return ['executed', 'not-executed'].includes(String(report)) ? String(report) : 'unknown'
+  if ([401, 421, 425, 429, 307, 308].includes(status)) return 'not-executed'
+  return status === 408 || status >= 500 ? 'unknown' : 'executed'
+}
+
+/** Reports whether clients would take a response for the final result, although the operation may have happened. */
+function misleads(status, outcome, mayHaveRunBefore) {
+  return status < 500 && (outcome === 'unknown' || outcome === 'not-executed' && mayHaveRunBefore && status >= 400)
+}
+
+/** Returns the headers that say whether a response is a replay, and how long it is stored. */
+function markers(replayed, expires) {
+  return { 'idempotency-replayed': String(replayed), ...expires && { 'idempotency-expires': expires } }
+}
+
+/** Returns the response to a duplicate of a completed operation. */
+async function replay({ response, expires_at: expires }, req, settings) {
+  const { status } = response
+  if (response.body_omitted) {
+    const detail = `the operation is done (status ${status}), but its response was not kept`
+    const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
+    return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
+  }
+  const headers = {}
+  for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
+    const lower = name.toLowerCase()
+    headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
+  }
+  const all = { ...replayable(headers, settings), ...passedMark(status, headers['onced-outcome']), ...markers(true, expires) }
+  const body = bytesOf(response)
+  const decoded = await decodeFor(req, headers['content-encoding'], body)
+  if (!decoded) return { status, headers: all, body }
+  return { status, headers: omit(all, ['content-encoding', 'content-digest', 'repr-digest']), body: decoded }
+}
+
+/** The function of zlib that removes each content coding. Older versions of Node.js lack the one for zstd. */
+const decoders = {
+  gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress',
+}
+
+/**
+ * Decompresses a stored body if the retry does not accept its codings. Returns undefined if the body must be sent as
+ * it is: if the retry accepts it, or if it is invalid or too large. The status still says what happened.
+ * @param {http.IncomingMessage} req
+ * @param {string | string[] | undefined} lines of the header Content-Encoding
+ * @param {Buffer} body
+ * @returns {Promise<Buffer | undefined>}
+ */
+async function decodeFor(req, lines, body) {
+  const listOf = (values = '') => String(values).toLowerCase().match(/[^,]+/g)?.map(item => item.trim()) ?? []
+  const accepted = new Map(listOf(headerLines(req, 'accept-encoding')).map(item => {
+    return [item.split(';')[0].trim(), !/;\s*q=0(\.0*)?$/.test(item)]
+  }))
+  const codings = listOf(lines).filter(coding => coding !== 'identity')
+  if (codings.every(coding => accepted.get(coding) ?? accepted.get('*'))) return
+  try {
+    for (const coding of codings.reverse()) {
+      body = await promisify(zlib[decoders[coding]])(body, { maxOutputLength: maxDecoded })
+    }
+    return body
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the headers that a replay includes. */
+function replayable(headers, { keepHeaders }) {
+  const keep = keepHeaders.map(name => name.toLowerCase())
+  return omit(endToEnd(headers), ['set-cookie', 'www-authenticate', 'date'].filter(name => !keep.includes(name)))
+}
+
+/** Returns the headers that are meant for the client, not for one connection or for onced. */
+function endToEnd(headers) {
+  const named = String(headers.connection ?? '').toLowerCase().split(/[\s,]+/)
+  return omit(headers, [...named, 'connection', 'proxy-connection', 'keep-alive', 'te', 'trailer', 'transfer-encoding',
+    'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
+}
+
+/** @type {(object: any, names: string[]) => Record<string, any>} */
+function omit(object, names) {
+  const rest = {}
+  for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
+  return rest
+}
+
+/** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
+const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
+
+/**
+ * Returns the standard Response for an error of onced, also from another copy of this file. Throws any other error.
+ * @param {any} error
+ * @returns {Response}
+ */
+function errorResponse(error) {
+  if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
+  if (isClusterProblem(error)) {
+    if (shouldLog(error)) console.error('onced: a request has failed:', String(error))
+    error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
+  }
+  const { body, ...init } = problem(error)
+  const handler = throwers.get(error) ?? frames.getStore()
+  if (handler?.mayHaveEffect) { // Only the handler can say that nothing has happened.
+    delete init.headers['onced-outcome']
+    handler.statuses.add(init.status)
+    handler.lastError = error
+  }
+  return new Response(body, init)
+}
+
+/** Returns the response for an error before the handler has started. */
+function refusal(error, req, log) {
+  if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
+  if (shouldLog(error)) log.error('onced: a request was refused because its key could not be reserved:', error)
+  const detail = 'the idempotency key could not be reserved, so nothing was started'
+  return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
+}
+
+/** Returns the response for an error: JSON or, for a browser, a page. */
+function problem(error, req, headers = {}) {
+  const { code, detail, status, retry } = error
+  const seconds = Math.ceil(error.retryAfter ?? 0) || (code === 'unavailable' ? 1 : undefined)
+  const body = { type: `/problems/${code}`, title: codes[code][2], status, detail, code, retry, retry_after: seconds }
+  headers = { 'content-type': 'application/problem+json', 'cache-control': 'no-store', ...headers }
+  if (seconds) headers['retry-after'] = String(seconds)
+  if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
+  // A gateway in front of the service must not store these errors as results.
+  if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
+  if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
+  if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
+  return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error, req)) }
+}
+
+/** Sends a response instead of the handler. */
+function answer({ res, headers }, response) {
+  respond(res, { ...response, headers: { ...headers, ...response.headers } })
+}
+
+/** Sends a complete response. Its headers replace those that are already set. */
+function respond(res, { status, reason = http.STATUS_CODES[status], headers, body }, { writeHead, end } = res) {
+  if (res.destroyed || res.headersSent) return
+  const hasBody = status !== 204 && status !== 304
+  setHeaders(res, Object.assign({}, headers, hasBody && { 'content-length': body.length }))
+  if (res.req?.httpVersionMajor === 2) writeHead.call(res, status) // HTTP/2 has no reasons.
+  else writeHead.call(res, status, reason)
+  end.call(res, hasBody ? body : undefined)
+}
+
+function setHeaders(res, headers) {
+  for (const name of res.getHeaderNames()) if (!(name in headers) && name !== 'connection') res.removeHeader(name)
+  for (const [name, value] of Object.entries(headers)) {
+    if (String(res.getHeader(name)) !== String(value)) res.setHeader(titleCase(name), value)
+  }
+}
+
+/**
+ * Returns the names and values in the last argument of res.writeHead.
+ * @param {any} headers an object, [name, value, name, value, ...], or [[name, value], ...]
+ * @returns {[string, unknown][]}
+ */
+function headerEntries(headers) {
+  if (!Array.isArray(headers)) return Object.entries(headers ?? {})
+  const grouped = {}
+  const list = headers.flat()
+  for (let i = 0; i < list.length; i += 2) (grouped[list[i]] ??= []).push(list[i + 1])
+  return Object.entries(grouped)
+}
+
+/**
+ * Returns the headers that are stored. Those that were set before the handler belong to each request.
+ * @param {object} headers
+ * @param {{ headers: object }} call
+ * @param {object} settings
+ * @returns {object}
+ */
+function storedHeaders(headers, call, settings) {
+  const inherited = Object.keys(headers).filter(name => String(call.headers[name]) === String(headers[name]))
+  return omit(replayable(headers, settings), inherited)
+}
+
+// ---- failures.cjs ---------------------------------------------------------------------------------------------------
+//
+// A standard Response that says that its function has failed. It is treated like a thrown error, so it is never stored.
+
+/** @import { Frame } from './nesting.cjs' */
+
+/** @type {WeakMap<object, { frame: Frame, response: Response }>} what each error of checkResponse stands for */
+const failedResponses = new WeakMap()
+
+/**
+ * Returns the outcome of a function that has returned a Response. Only its own Onced-Outcome says that nothing has happened.
+ * A status, or the header of another service, can follow an effect.
+ * @param {Response} response
+ * @param {Frame} frame of the function
+ * @returns {string}
+ */
+function outcomeOfResponse({ status, headers, url }, frame) {
+  const report = headers.get('onced-outcome')
+  const isFetched = Boolean(url)
+  if (report === 'not-executed' && isFetched) return 'unknown'
+  if (report !== null) return outcomeOf(status, report)
+  if (status >= 200 && status < 400) return 'executed'
+  const mayBeRunning = isFetched && status === 409
+  const isResult = status >= 400 && outcomeOf(status) === 'executed' && !mayBeRunning && !frame.statuses.has(status)
+  return isResult ? 'executed' : 'unknown'
+}
+
+/** @type {(value: unknown, frame: Frame) => unknown} returns the result of a function, unless it is a failure */
+function checkResponse(value, frame) {
+  if (!isResponse(value)) return value
+  const outcome = outcomeOfResponse(value, frame)
+  if (outcome === 'executed') return value
+  const Failure = outcome === 'not-executed' ? NotExecuted : Error
+  const error = new Failure(`the function returned a Response with the status ${value.status}`, { cause: value })
+  failedResponses.set(error, { frame, response: value })
+  throw error
+}
+
+/**
+ * Returns the Response that checkResponse has replaced with an error, and throws any other error. The Response loses its
+ * Onced-Outcome, which says nothing about the code around the call.
+ * @param {any} error
+ * @param {Frame} frame of the function
+ * @returns {Response}
+ */
+function failedResponse(error, frame) {
+  const failure = failedResponses.get(error)
+  if (failure?.frame !== frame) throw error
+  const { response, response: { status, statusText } } = failure
+  noteStatus(status)
+  if (response.headers.get('onced-outcome') !== 'not-executed') return response
+  const headers = new Headers(response.headers)
+  const decoded = response.url ? ['content-encoding', 'content-length'] : [] // by fetch
+  for (const name of ['onced-outcome', ...decoded]) headers.delete(name)
+  return new Response(response.bodyUsed ? null : response.body, { status, statusText, headers })
+}
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** The property of an encoded result with the cookies of each Response in it. They are not stored, and only the first call gets them. */
+const firstCookies = Symbol('cookies')
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any, cookies?: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+  Response: responseType,
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  /** @type {unknown[]} */
+  const cookies = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
+    else if (type) note(type)
+    if (type === 'Response') cookies.push([...original.headers].filter(isCookie))
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body, [firstCookies]: cookies }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/** @type {(response: { headers?: string[][] }) => boolean} */
+const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @param {any} [encoded] the result of responseOf, for the first call
+ * @returns {unknown}
+ */
+function resultOf(response, encoded) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  const cookies = [...encoded?.[firstCookies] ?? []]
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value, type === 'Response' ? cookies.shift() : undefined) : value
+  }
+  return restore(json)
+}
+
+// ---- tags.cjs -------------------------------------------------------------------------------------------------------
+//
+// Tags.
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
+}
+
+/** @type {(id: import('./types.cjs').Identity, owner?: string) => boolean} whether a record with the same fingerprint is for another request */
+const hasOtherTag = (id, owner = '') => Boolean(id.needsTag) && /~[\w-]{22}$/.test(owner) && !owner.endsWith(id.tag)
+
+// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
+//
+// Calls onUnknown.
+
+/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
+
+/** @type {Set<string>} the attempts that a callback already knows */
+const announced = new Set()
+
+/**
+ * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
+ * @param {{ client: Backend, settings: Settings }} operation
+ * @param {UnknownEvent} event
+ * @param {number | undefined} token of the attempt, whose number starts again after a release
+ */
+function announceUnknown({ client, settings }, event, token) {
+  const { onUnknown = client.onUnknown, log = client.log } = settings
+  if (!onUnknown) return
+  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
+  if (announced.has(id)) return
+  addBounded(announced, id)
+  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 // ---- call.cjs -------------------------------------------------------------------------------------------------------
@@ -2907,6 +3239,7 @@ const asStored = (value, response) => response.body_omitted ? value : resultOf(/
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
   if (isResponse(value)) await keepBody(value)
   const response = responseOf(value)
+  if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
   return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
 }
 
@@ -2922,6 +3255,7 @@ async function perform(operation, fn) {
   const { timeout, steps, onLapse } = operation.settings
   const endLimit = timeout ? limitTime(operation, timeout) : undefined
   let value
+  operation.frame.mayHaveEffect = !steps
   try {
     value = checkResult(await fn(operation.reservation()))
   } catch (error) {
@@ -2933,6 +3267,7 @@ async function perform(operation, fn) {
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
+    operation.frame.mayHaveEffect = false
     endLimit?.()
   }
   const stop = await operation.endSteps()
@@ -2942,275 +3277,6 @@ async function perform(operation, fn) {
   if (result?.other) return operation.replay(result.other.response)
   if (!result?.recorded) throw outcomeUnknown(operation.canChange(result))
   return asStored(value, response)
-}
-
-// ---- pages.cjs ------------------------------------------------------------------------------------------------------
-//
-// Pages for browsers.
-//
-// The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
-// nothing happened.
-
-/** @type {(req: http.IncomingMessage) => boolean} whether a browser shows the response as a page */
-function isNavigation(req) {
-  const [mode] = headerLines(req, 'sec-fetch-mode') // Browsers send it only over HTTPS and to localhost.
-  return mode ? mode === 'navigate' : /^text\/html,application\/xhtml\+xml/.test(headerLines(req, 'accept')[0])
-}
-
-const nextSteps = {
-  reload: 'Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over.',
-  checkFirst: 'If you have tried this before, check whether it went through before you start over.',
-  contact: 'Do not start over until you have checked your account or contacted us.',
-}
-
-/** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
-const pageTexts = [
-  ['idempotency_conflict', 'This form was already sent',
-    'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
-  ['key_expired', 'This form was already sent',
-    'That request may have gone through, but its result is no longer available.', nextSteps.contact],
-  ['response_not_kept', 'This request was already sent',
-    'Your request was processed, but we cannot show its result again.', nextSteps.contact],
-  ['guard_already_done', 'This has already been done',
-    'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
-  ['guard_in_progress same_key', 'We are still working on an earlier request',
-    'It is for the same thing, so this one has to wait.', nextSteps.reload],
-  ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
-    'It was for the same thing, and may have gone through.', nextSteps.reload],
-  ['guard_outcome_unknown', 'We could not confirm an earlier request',
-    'It was for the same thing, and may have gone through.', nextSteps.contact],
-  ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
-  ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
-  ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
-  ['same_key', 'Please try again in a moment', 'We cannot complete your request right now.', nextSteps.reload],
-  ['unauthenticated', 'Please sign in', 'You are not signed in, or your session has ended.', nextSteps.checkFirst],
-  ['request_too_large', 'This form is too large',
-    'Go back, and choose smaller files or enter less text.', nextSteps.checkFirst],
-  ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
-]
-
-/** @type {(req: http.IncomingMessage) => string} returns the page that sent a request, or "/"; it never leads to another host */
-function backLink(req) {
-  const [, host, path] = /^https?:\/\/([^/]+)(\/[\w%?~-][!-~]*)$/.exec(headerLines(req, 'referer')[0]) ?? []
-  return ['host', ':authority'].some(name => headerLines(req, name).includes(host)) ? path : '/'
-}
-
-/** @type {(error: OncedError, req: http.IncomingMessage) => string} */
-function pageOf({ code, retry, detail }, req) {
-  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
-  const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
-  const escape = (/** @type {unknown} */ text) => String(text).replace(/[<>&'"]/g, sign => entities[sign])
-  return `<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-<title>${title}</title>
-<style>
-body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
-h1 { font-size: 1.625rem; line-height: 1.25 }
-footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
-</style>
-<main>
-<h1>${title}</h1>
-<p>${what}</p>
-<p>${next}</p>
-<p><a href="${escape(backLink(req))}">Back to the website</a></p>
-</main>
-<footer>
-<p>Details for support: <code>${code}</code>: ${escape(detail)}</p>
-<p></p>
-</footer>
-</html>
-`
-}
-
-// ---- responses.cjs --------------------------------------------------------------------------------------------------
-//
-// Responses.
-//
-// Headers are objects with names in lower case, as in res.getHeaders(). The API has an array of lines.
-
-/** Returns the outcome of a handler from its status, and from the header Onced-Outcome if it is set. */
-function outcomeOf(status, report) {
-  if (String(report) === 'declined') return 'executed' // Its response is the result.
-  if (report !== undefined) return ['executed', 'not-executed'].includes(String(report)) ? String(report) : 'unknown'
-  if ([401, 421, 425, 429, 307, 308].includes(status)) return 'not-executed'
-  return status === 408 || status >= 500 ? 'unknown' : 'executed'
-}
-
-/** Reports whether clients would take a response for the final result, although the operation may have happened. */
-function misleads(status, outcome, mayHaveRunBefore) {
-  return status < 500 && (outcome === 'unknown' || outcome === 'not-executed' && mayHaveRunBefore && status >= 400)
-}
-
-/** Returns the headers that say whether a response is a replay, and how long it is stored. */
-function markers(replayed, expires) {
-  return { 'idempotency-replayed': String(replayed), ...expires && { 'idempotency-expires': expires } }
-}
-
-/** Returns the response to a duplicate of a completed operation. */
-async function replay({ response, expires_at: expires }, req, settings) {
-  const { status } = response
-  if (response.body_omitted) {
-    const detail = `the operation is done (status ${status}), but its response was not kept`
-    const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
-    return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
-  }
-  const headers = {}
-  for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
-    const lower = name.toLowerCase()
-    headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
-  }
-  const all = { ...replayable(headers, settings), ...passedMark(status, headers['onced-outcome']), ...markers(true, expires) }
-  const body = bytesOf(response)
-  const decoded = await decodeFor(req, headers['content-encoding'], body)
-  if (!decoded) return { status, headers: all, body }
-  return { status, headers: omit(all, ['content-encoding', 'content-digest', 'repr-digest']), body: decoded }
-}
-
-/** The function of zlib that removes each content coding. Older versions of Node.js lack the one for zstd. */
-const decoders = {
-  gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress',
-}
-
-/**
- * Decompresses a stored body if the retry does not accept its codings. Returns undefined if the body must be sent as
- * it is: if the retry accepts it, or if it is invalid or too large. The status still says what happened.
- * @param {http.IncomingMessage} req
- * @param {string | string[] | undefined} lines of the header Content-Encoding
- * @param {Buffer} body
- * @returns {Promise<Buffer | undefined>}
- */
-async function decodeFor(req, lines, body) {
-  const listOf = (values = '') => String(values).toLowerCase().match(/[^,]+/g)?.map(item => item.trim()) ?? []
-  const accepted = new Map(listOf(headerLines(req, 'accept-encoding')).map(item => {
-    return [item.split(';')[0].trim(), !/;\s*q=0(\.0*)?$/.test(item)]
-  }))
-  const codings = listOf(lines).filter(coding => coding !== 'identity')
-  if (codings.every(coding => accepted.get(coding) ?? accepted.get('*'))) return
-  try {
-    for (const coding of codings.reverse()) {
-      body = await promisify(zlib[decoders[coding]])(body, { maxOutputLength: maxDecoded })
-    }
-    return body
-  } catch {
-    return undefined
-  }
-}
-
-/** Returns the headers that a replay includes. */
-function replayable(headers, { keepHeaders }) {
-  const keep = keepHeaders.map(name => name.toLowerCase())
-  return omit(endToEnd(headers), ['set-cookie', 'www-authenticate', 'date'].filter(name => !keep.includes(name)))
-}
-
-/** Returns the headers that are meant for the client, not for one connection or for onced. */
-function endToEnd(headers) {
-  const named = String(headers.connection ?? '').toLowerCase().split(/[\s,]+/)
-  return omit(headers, [...named, 'connection', 'proxy-connection', 'keep-alive', 'te', 'trailer', 'transfer-encoding',
-    'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
-}
-
-/** @type {(object: any, names: string[]) => Record<string, any>} */
-function omit(object, names) {
-  const rest = {}
-  for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
-  return rest
-}
-
-/** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
-const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
-
-/**
- * Returns the standard Response for an error of onced, also from another copy of this file. Throws any other error.
- * @param {any} error
- * @returns {Response}
- */
-function errorResponse(error) {
-  if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
-  if (isClusterProblem(error)) {
-    if (shouldLog(error)) console.error('onced: a request has failed:', String(error))
-    error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
-  }
-  const { body, ...init } = problem(error)
-  const handler = throwers.get(error) ?? frames.getStore()
-  if (handler?.mayHaveEffect) { // Only the handler can say that nothing has happened.
-    delete init.headers['onced-outcome']
-    handler.statuses.add(init.status)
-    handler.lastError = error
-  }
-  return new Response(body, init)
-}
-
-/** Returns the response for an error before the handler has started. */
-function refusal(error, req, log) {
-  if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
-  if (shouldLog(error)) log.error('onced: a request was refused because its key could not be reserved:', error)
-  const detail = 'the idempotency key could not be reserved, so nothing was started'
-  return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
-}
-
-/** Returns the response for an error: JSON or, for a browser, a page. */
-function problem(error, req, headers = {}) {
-  const { code, detail, status, retry } = error
-  const seconds = Math.ceil(error.retryAfter ?? 0) || (code === 'unavailable' ? 1 : undefined)
-  const body = { type: `/problems/${code}`, title: codes[code][2], status, detail, code, retry, retry_after: seconds }
-  headers = { 'content-type': 'application/problem+json', 'cache-control': 'no-store', ...headers }
-  if (seconds) headers['retry-after'] = String(seconds)
-  if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
-  // A gateway in front of the service must not store these errors as results.
-  if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
-  if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
-  if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
-  return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error, req)) }
-}
-
-/** Sends a response instead of the handler. */
-function answer({ res, headers }, response) {
-  respond(res, { ...response, headers: { ...headers, ...response.headers } })
-}
-
-/** Sends a complete response. Its headers replace those that are already set. */
-function respond(res, { status, reason = http.STATUS_CODES[status], headers, body }, { writeHead, end } = res) {
-  if (res.destroyed || res.headersSent) return
-  const hasBody = status !== 204 && status !== 304
-  setHeaders(res, Object.assign({}, headers, hasBody && { 'content-length': body.length }))
-  if (res.req?.httpVersionMajor === 2) writeHead.call(res, status) // HTTP/2 has no reasons.
-  else writeHead.call(res, status, reason)
-  end.call(res, hasBody ? body : undefined)
-}
-
-function setHeaders(res, headers) {
-  for (const name of res.getHeaderNames()) if (!(name in headers) && name !== 'connection') res.removeHeader(name)
-  for (const [name, value] of Object.entries(headers)) {
-    if (String(res.getHeader(name)) !== String(value)) res.setHeader(titleCase(name), value)
-  }
-}
-
-/**
- * Returns the names and values in the last argument of res.writeHead.
- * @param {any} headers an object, [name, value, name, value, ...], or [[name, value], ...]
- * @returns {[string, unknown][]}
- */
-function headerEntries(headers) {
-  if (!Array.isArray(headers)) return Object.entries(headers ?? {})
-  const grouped = {}
-  const list = headers.flat()
-  for (let i = 0; i < list.length; i += 2) (grouped[list[i]] ??= []).push(list[i + 1])
-  return Object.entries(grouped)
-}
-
-/**
- * Returns the headers that are stored. Those that were set before the handler belong to each request.
- * @param {object} headers
- * @param {{ headers: object }} call
- * @param {object} settings
- * @returns {object}
- */
-function storedHeaders(headers, call, settings) {
-  const inherited = Object.keys(headers).filter(name => String(call.headers[name]) === String(headers[name]))
-  return omit(replayable(headers, settings), inherited)
 }
 
 // ---- lookups.cjs ----------------------------------------------------------------------------------------------------
@@ -3628,7 +3694,7 @@ class SteppedOperation extends Operation {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
         this.#hasStarted = true
         try {
-          return await step.frame.run(() => fn({ key, attempt, token, signal }), canChange)
+          return checkResponse(await step.frame.run(() => fn({ key, attempt, token, signal }), canChange), step.frame)
         } catch (error) {
           hasThrown = true
           if (error instanceof NotExecuted) await this.beforeRelease(step)
@@ -3804,7 +3870,7 @@ class Attempt extends SteppedOperation {
     this.#noteProgress()
     this.closeSteps()
     if ('response' in end) return this.#finish(end)
-    throw await this.#fail(end)
+    return failedResponse(await this.#fail(end), this.frame)
   }
 
   /** @type {(cause: unknown) => Promise<unknown>} */
@@ -3885,6 +3951,7 @@ class Attempt extends SteppedOperation {
     let value
     try {
       value = checkResult(await fn({ ...reservation, step, account: this.id.account }))
+      checkResponse(value, this.frame)
     } catch (error) {
       return this.#afterError(error)
     }
@@ -4502,7 +4569,10 @@ async function performOnce(client, key, fn, given = {}) {
   const id = { key, account, subject, payment, ...identifyValue(request) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
-  return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))
+  const { frame } = operation
+  /** @type {typeof fn} */
+  const run = async reservation => checkResponse(await frame.run(() => fn(reservation), canChange), frame)
+  return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 
 /** @type {typeof performOnce} */
@@ -8202,4 +8272,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.dfbd2673183df913')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.0480d249d64ea295')] ??= module.exports

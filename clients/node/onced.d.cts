@@ -430,6 +430,8 @@ export class Client {
    *
    * A standard `Response` is stored with its status, its headers, and up to 512 KiB of body. If the body is larger or was
    * read before, or if the `Response` is inside another value, reading the body fails with `response_not_kept`.
+   * Only the first call gets its `Set-Cookie`. A failure such as a 5xx or a 429 is returned but not stored, and the outcome
+   * is unknown. With your own header `Onced-Outcome: not-executed`, the key is released instead.
    */
   once<Result>(
     key: string,

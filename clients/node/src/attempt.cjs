@@ -8,6 +8,7 @@ const { AsyncLocalStorage } = require('node:async_hooks')
 const { setImmediate: nextTurn } = require('node:timers/promises')
 const { bytesOf, parseObject } = require('./api.cjs')
 const { NotExecuted, OncedError, operationPending } = require('./errors.cjs')
+const { checkResponse, failedResponse } = require('./failures.cjs')
 const { callTimeout, sleep, within } = require('./limits.cjs')
 const { processEnded } = require('./operation.cjs')
 const { asStored, checkResult, encodeResult } = require('./perform.cjs')
@@ -104,7 +105,7 @@ class Attempt extends SteppedOperation {
     this.#noteProgress()
     this.closeSteps()
     if ('response' in end) return this.#finish(end)
-    throw await this.#fail(end)
+    return failedResponse(await this.#fail(end), this.frame)
   }
 
   /** @type {(cause: unknown) => Promise<unknown>} */
@@ -185,6 +186,7 @@ class Attempt extends SteppedOperation {
     let value
     try {
       value = checkResult(await fn({ ...reservation, step, account: this.id.account }))
+      checkResponse(value, this.frame)
     } catch (error) {
       return this.#afterError(error)
     }

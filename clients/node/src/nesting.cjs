@@ -26,7 +26,7 @@ class Frame {
   statuses = new Set()
   /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
   lastError
-  /** It is a protected handler without steps, and has not responded yet. */
+  /** It is a handler, a function, or a step that has no steps itself, and has not ended yet. */
   mayHaveEffect = false
 
   /** @type {(error: any) => boolean} reports whether an error is from an inner call */
@@ -87,4 +87,10 @@ async function noteError(call, owner) {
   }
 }
 
-module.exports = { Frame, frames, noteError, throwers }
+/** @type {(status: number) => void} notes that a call returns a Response that is a failure */
+function noteStatus(status) {
+  statusTimes.set(status, ++errorTimes.now)
+  frames.getStore()?.statuses.add(status)
+}
+
+module.exports = { Frame, frames, noteError, noteStatus, throwers }

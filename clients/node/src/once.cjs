@@ -4,6 +4,7 @@
 const { customerOf } = require('./api.cjs')
 const { register } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
+const { checkResponse, failedResponse } = require('./failures.cjs')
 const { readOperationOptions } = require('./features.cjs')
 const { Lookup } = require('./lookups.cjs')
 const { noteError } = require('./nesting.cjs')
@@ -60,7 +61,10 @@ async function performOnce(client, key, fn, given = {}) {
   const id = { key, account, subject, payment, ...identifyValue(request) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
-  return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))
+  const { frame } = operation
+  /** @type {typeof fn} */
+  const run = async reservation => checkResponse(await frame.run(() => fn(reservation), canChange), frame)
+  return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 
 /** @type {typeof performOnce} */

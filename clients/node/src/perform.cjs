@@ -37,6 +37,7 @@ const asStored = (value, response) => response.body_omitted ? value : resultOf(/
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
   if (isResponse(value)) await keepBody(value)
   const response = responseOf(value)
+  if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
   return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
 }
 
@@ -52,6 +53,7 @@ async function perform(operation, fn) {
   const { timeout, steps, onLapse } = operation.settings
   const endLimit = timeout ? limitTime(operation, timeout) : undefined
   let value
+  operation.frame.mayHaveEffect = !steps
   try {
     value = checkResult(await fn(operation.reservation()))
   } catch (error) {
@@ -63,6 +65,7 @@ async function perform(operation, fn) {
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
+    operation.frame.mayHaveEffect = false
     endLimit?.()
   }
   const stop = await operation.endSteps()

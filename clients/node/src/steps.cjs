@@ -10,6 +10,7 @@
 const { createHash } = require('node:crypto')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
+const { checkResponse } = require('./failures.cjs')
 const { addBounded, lookupTime, within } = require('./limits.cjs')
 const { Lookup, foundStep } = require('./lookups.cjs')
 const { noteError } = require('./nesting.cjs')
@@ -245,7 +246,7 @@ class SteppedOperation extends Operation {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
         this.#hasStarted = true
         try {
-          return await step.frame.run(() => fn({ key, attempt, token, signal }), canChange)
+          return checkResponse(await step.frame.run(() => fn({ key, attempt, token, signal }), canChange), step.frame)
         } catch (error) {
           hasThrown = true
           if (error instanceof NotExecuted) await this.beforeRelease(step)
