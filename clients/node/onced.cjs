@@ -6043,6 +6043,7 @@ const senders = {
 /** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
 class Watch {
   hasStarted = false // The route's handler has been called.
+  #isHandlerCalled = false // Unlike hasStarted, it is not set when a middleware of Koa continues after next.
   /** @type {() => boolean} reports whether the function that was entered last is certainly not the route's handler */
   isInCheck = () => false
   mayFree = true // A status such as 429 means that nothing happened.
@@ -6101,7 +6102,7 @@ class Watch {
   /** @returns {boolean} whether the handler may have made the response itself, rather than a check or an error */
   get mayHaveResponded() {
     if (this.hasFailed) return this.hasStarted && this.#report === undefined
-    return this.hasStarted || !this.isInCheck()
+    return this.#isHandlerCalled || !this.isInCheck()
   }
 
   /**
@@ -6136,7 +6137,7 @@ class Watch {
 
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
-    this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.hasStarted = this.#isHandlerCalled = this.#mayStore = this.#mayConflict = true
     this.#surprises = []
     this.refusal = undefined
     this.#threwInner = false
@@ -8272,4 +8273,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.0480d249d64ea295')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.d64071ad6d9d50f7')] ??= module.exports

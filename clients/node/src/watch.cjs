@@ -38,6 +38,7 @@ const senders = {
 /** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
 class Watch {
   hasStarted = false // The route's handler has been called.
+  #isHandlerCalled = false // Unlike hasStarted, it is not set when a middleware of Koa continues after next.
   /** @type {() => boolean} reports whether the function that was entered last is certainly not the route's handler */
   isInCheck = () => false
   mayFree = true // A status such as 429 means that nothing happened.
@@ -96,7 +97,7 @@ class Watch {
   /** @returns {boolean} whether the handler may have made the response itself, rather than a check or an error */
   get mayHaveResponded() {
     if (this.hasFailed) return this.hasStarted && this.#report === undefined
-    return this.hasStarted || !this.isInCheck()
+    return this.#isHandlerCalled || !this.isInCheck()
   }
 
   /**
@@ -131,7 +132,7 @@ class Watch {
 
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
-    this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.hasStarted = this.#isHandlerCalled = this.#mayStore = this.#mayConflict = true
     this.#surprises = []
     this.refusal = undefined
     this.#threwInner = false

@@ -95,7 +95,7 @@ test('wrong options are errors that say what is expected', async () => {
     [{ maxResponse: '1MiB' }, /maxResponse.*"1MiB"/],
     [{ nodes: 'localhost:8480' }, /"localhost:8480" is not a node; expected http\(s\):\/\/HOST:PORT/],
     [{ nodes: ['http://a:1', ''] }, /"" is not a node/],
-  ]) assert.throws(() => onced(options), message)
+  ]) assert.throws(() => onced({ account: 'shared', ...options }), message)
   assert.deepEqual(new Client({ nodes: ' http://a:1/, https://[::1]' }).nodes, [
     { protocol: 'http:', host: 'a', port: '1' }, { protocol: 'https:', host: '::1', port: 443 },
   ])

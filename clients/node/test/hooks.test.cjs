@@ -174,6 +174,38 @@ test('Koa: an error handler in a composed function, and in a route at its first 
   assert.deepEqual(warned(), [])
 })
 
+test('Koa: a handler and its error handler inside koa-compose', withPackages, async t => {
+  const compose = optional('koa-compose')
+  const handler = ctx => {
+    if (ctx.path === '/throws') fail()
+    ctx.status = Number(ctx.path.slice(1))
+  }
+  for (const add of [
+    (app, middleware) => app.use(middleware).use(compose([catchInKoa, handler])),
+    (app, middleware) => app.use(compose([middleware, catchInKoa, handler])),
+    (app, middleware) => app.use(newRouter().post('/:name', middleware, compose([catchInKoa, handler])).routes()),
+    (app, middleware) => app.use(newRouter().post('/:name', compose([middleware, catchInKoa, handler])).routes()),
+    (app, middleware) => app.use(middleware).use(newRouter().post('/:name', compose([catchInKoa, handler])).routes()),
+  ]) {
+    const [middleware, warned] = protect(t)
+    const service = await listen(add(newKoa(), middleware).callback(), t)
+    await checkOutcomes(service, { '/throws': unknown, '/201': stored(201), '/401': freed(401) })
+    await checkOutcomes(service, { '/throws': unknown })
+    assert.deepEqual(warned(), ['Koa'])
+  }
+})
+
+test('Koa: a composed rate limiter before a route, and a composed router, free the key', withPackages, async t => {
+  const compose = optional('koa-compose')
+  const [middleware, warned] = protect(t)
+  const limit = ctx => { ctx.status = 429 }
+  const routes = () => newRouter().post('/', limit).routes()
+  for (const steps of [[middleware, compose([limit]), routes()], [compose([middleware, limit]), routes()], [middleware, compose([routes()])]]) {
+    await checkOutcomes(await listen(steps.reduce((app, step) => app.use(step), newKoa()).callback(), t), { '/': freed(429) })
+  }
+  assert.deepEqual(warned(), [])
+})
+
 test('Koa: a mounted application without a router', withPackages, async t => {
   const [middleware, warned] = protect(t)
   const service = await listen(newKoa().use(middleware).use(optional('koa-mount')('/a', newKoa().use(catchInKoa).use(fail))).callback(), t)

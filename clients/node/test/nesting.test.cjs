@@ -29,6 +29,7 @@ const innerCalls = {
   'once': () => declined(),
   'constant': () => other.once(randomUUID(), () => { throw constant }),
   'lost context': AsyncResource.bind(() => declined()),
+  'constant, lost context': AsyncResource.bind(() => other.once(randomUUID(), () => { throw constant })),
   'steps': () => other.once(randomUUID(), ({ step }) => step('a', decline), { steps: true }),
   'pays': () => declined({ timeout, pays: { order: randomUUID(), lookup: () => 'unpaid' } }),
   'named': () => named(randomUUID(), {}, ann),
@@ -79,9 +80,10 @@ test('calls that overlap can share an error', async () => {
     throw constant
   })
   await started
-  await assert.rejects(innerCalls.constant(), error => error === constant)
+  const isLikeConstant = error => error instanceof NotExecuted && error.message === 'closed'
+  await assert.rejects(innerCalls.constant(), isLikeConstant)
   proceed.resolve()
-  await assert.rejects(slow, error => error === constant)
+  await assert.rejects(slow, isLikeConstant)
   assert.equal(await readState(other, 'slow'), 'key_not_found')
 })
 
@@ -142,6 +144,14 @@ test('a response after an inner error is no decline, except for 402', async t =>
     for (const status of [400, 409, 429]) assert.deepEqual(await respond(status), [504, 'unknown'])
     for (const status of [201, 402]) assert.deepEqual(await respond(status), [status, 'completed'])
   }
+})
+
+test('a handler does not pass on the status of a call that has lost its context', async t => {
+  for (const inner of [paid, refusals.conflict]) {
+    const queued = AsyncResource.bind(inner)
+    assert.deepEqual(await respondOnce(t, res => queued().catch(({ status }) => res.writeHead(status).end())), [504, 'unknown'])
+  }
+  assert.deepEqual(await respondOnce(t, res => res.writeHead(409).end()), [409, 'completed'])
 })
 
 test('errorResponse leaves the outcome to the handler', async t => {

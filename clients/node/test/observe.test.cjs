@@ -36,21 +36,6 @@ test('mistyped options are refused', () => {
   assert.throws(() => onced({ account: 'alice' }), /expected a function of the request, or "shared"/)
 })
 
-test('account: "shared" keeps the records, and logs no warning', async t => {
-  const key = randomUUID()
-  const warnings = []
-  let runs = 0
-  for (const account of [undefined, 'shared']) {
-    const middleware = protect({ account, log: { ...silent, warn: message => warnings.push(message) } })
-    const { url } = await listen((req, res) => middleware(req, res, () => res.end(String(++runs))), t)
-    for (const name of ['X-API-Key', 'Cookie']) await send(url, charge(key, '{}', { [name]: 'secret' }))
-  }
-  assert.equal(runs, 1)
-  assert.equal(warnings.length, 1)
-  assert.match(warnings[0], /x-api-key.*account: 'shared'/)
-  assert.doesNotMatch(warnings[0], /secret/)
-})
-
 test('observed requests pass as without the middleware', { timeout: 60_000 }, async t => {
   const echo = async (req, res) => {
     const body = await buffer(req)

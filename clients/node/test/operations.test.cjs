@@ -91,7 +91,7 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
       }
       return act(call.does)
     }, {
-      account, scope, request, labels, pays, oncePer: guardOf(call.once_per), oneAtATime: guardOf(call.one_at_a_time),
+      ...account && { account }, scope, request, labels, pays, oncePer: guardOf(call.once_per), oneAtATime: guardOf(call.one_at_a_time),
       steps: call.steps && true, ...optionsOf('operation', call),
     }))
     for (const one of checks) one()

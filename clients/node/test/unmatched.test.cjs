@@ -20,7 +20,7 @@ const end = (req, res) => res.end()
 function protect(t, options, create = onced) {
   const warned = []
   const log = { warn: message => warned.push(/pattern "(.*?)"|request \((.*?)\)|$/.exec(message).slice(1).join('') || message), error() {} }
-  const middleware = create({ log, client: new MemoryClient(), ...options })
+  const middleware = create({ account: 'shared', log, client: new MemoryClient(), ...options })
   t.after(() => middleware.close())
   return [middleware, warned]
 }

@@ -57,7 +57,7 @@ onced({ account: 'shared', labels: { order: 7 } })
 
 const paymentStatus = async (order: string) => order ? 'paid' : 'unpaid'
 express().post('/orders/:order/pay', onced({ account: 'shared', timeout: '30s', pays: { order: req => req.params.order, lookup: order => paymentStatus(order), proof: true } }))
-onced<Request>({ timeout: '30s', routes: { 'POST /:order': { pays: { order: req => req.params.order, lookup: paymentStatus } } } })
+onced<Request>({ account: 'shared', timeout: '30s', routes: { 'POST /:order': { pays: { order: req => req.params.order, lookup: paymentStatus } } } })
 await client.once('pay-4', () => 1, { timeout: '30s', pays: { order: ['shop', 7], lookup: async ([shop], { account }) => shop === account ? 'paid' : 'failed' } })
 // @ts-expect-error: The lookup returns one of four words.
 await client.once('pay-5', () => 1, { timeout: '30s', pays: { order: 7, lookup: () => 'succeeded' } })
