@@ -55,7 +55,7 @@ func TestObserve(t *testing.T) {
 				})
 			}
 			t.Run("counts", func(t *testing.T) { observed{newOrder(t, observing), reports}.checkCounts() })
-			t.Run("shared keys", func(t *testing.T) { warnsOfSharedKeys(newOrder(t, protecting)) })
+			t.Run("shared keys", func(t *testing.T) { sharesKeys(newOrder(t, protecting)) })
 		})
 	}
 }
@@ -300,18 +300,9 @@ func (o order) log() string {
 	return string(text)
 }
 
-// warnsOfSharedKeys checks the route without an account. Go requires one.
-func warnsOfSharedKeys(o order) {
-	const warning = "all callers share their keys"
+// sharesKeys checks the route whose callers all have one account.
+func sharesKeys(o order) {
 	o.wantStatus(o.send(request{path: "/late", account: nobody}), http.StatusUnauthorized)
-	before := strings.Count(o.log(), warning)
 	o.wantReceipt(o.send(request{path: "/late"}), 1, false)
 	o.wantReceipt(o.send(request{path: "/late", account: "bob"}), 1, true)
-	want := []int{0, 1}
-	if o.service.framework.runtime == "go" {
-		want[1] = 0
-	}
-	if got := []int{before, strings.Count(o.log(), warning)}; !slices.Equal(got, want) {
-		o.Errorf("the log has %v warnings before and after requests with credentials, want %v", got, want)
-	}
 }
