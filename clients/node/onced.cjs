@@ -3545,8 +3545,9 @@ class Step extends Operation {
     const result = await super.record(ending) // It omits a body that the node refuses.
     const { onLapse, lookup, log = this.client.log } = this.settings
     if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
-      if (!loggedLosses.has(log)) loggedLosses.set(log, new Set())
-      addBounded(loggedLosses.get(log), this.name)
+      const names = loggedLosses.get(log) ?? new Set()
+      loggedLosses.set(log, names)
+      addBounded(names, this.name)
       log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
         `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
     }
@@ -8273,4 +8274,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.d64071ad6d9d50f7')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.1aa27282b458fb6a')] ??= module.exports

@@ -96,6 +96,7 @@ export interface PaymentField {
 
 /** What an operation is about. */
 export interface Identity {
+  request?: string
   subject?: Subject
   payment?: import('./payment.cjs').Payment
   /** Why the order is invalid. The key must not be reserved then. */

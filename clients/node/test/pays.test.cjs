@@ -258,7 +258,6 @@ test('a final slash in a pattern does not change its guard', async t => {
 
 /** Returns a middleware that takes the order and its status from a session. */
 const fromSession = (session, backend = client) => onced({
-  account: 'shared',
   client: backend, log, timeout, account: req => req.headers.account ?? 'ann',
   pays: { order: () => session.isBroken ? crash() : session.order, lookup: () => session.status ?? 'unpaid', proof: true },
 })
