@@ -27,7 +27,7 @@ final class ClusterVectors {
     private ClusterVectors() { }
 
     static List<DynamicTest> start() {
-        return Vectors.start("clusters.json", ClusterVectors::applies, 30, vector -> new Scenario().run(vector));
+        return Vectors.start("clusters.json", ClusterVectors::applies, 28, vector -> new Scenario().run(vector));
     }
 
     /** The library requires nodes that check Onced-Cluster. */
