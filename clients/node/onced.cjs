@@ -117,6 +117,9 @@ const operationPending = isStopped => isStopped
   ? new OncedError('operation_pending', 'The request is stored, and waits for a person. Do not send it again with a new key.', { retry: 'stop' })
   : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
 
+/** @type {() => OncedError} */
+const alreadyPaid = () => new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
+
 /** @type {(code: unknown) => boolean} */
 const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
 
@@ -176,7 +179,7 @@ function readOptions(options = {}, defaults) {
     if (value === undefined) continue // The option has no default.
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
-      mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
+      mode: [['protect', 'observe', 'emergency'].includes(value), '"protect", "observe", or "emergency"'],
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [typeof value === 'function', 'a function of the request'],
       lookup: [typeof value === 'function', 'a function'],
@@ -309,6 +312,12 @@ function accountOf(value) {
   throw new TypeError(`onced: the account is ${flaw}; expected an ID, such as a string or a number`)
 }
 
+/** @type {(value: unknown) => string | undefined} is like accountOf, but knows the texts that a missing ID turns into */
+function customerOf(value) {
+  const account = accountOf(value) ?? ''
+  return /^(\s*|undefined|null)$/.test(account) ? undefined : account
+}
+
 /**
  * Returns why a value cannot identify an account or an operation, or undefined if it can.
  * @param {any} value
@@ -428,7 +437,7 @@ function readOperationOptions(options, defaults) {
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
-    [steps && mode === 'observe', "steps cannot be combined with mode: 'observe', which lets every request run"],
+    [steps && mode && mode !== 'protect', `steps cannot be combined with mode: '${mode}', which lets duplicates run`],
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
@@ -473,10 +482,7 @@ function explainRefusal(error) {
 //
 // Recognizes the processes that should not work in the background.
 
-/** @import { Log } from './types.cjs' */
-
 const serverlessVariables = ['AWS_LAMBDA_FUNCTION_NAME', 'VERCEL', 'NETLIFY', 'K_SERVICE', 'FUNCTION_TARGET', 'FUNCTIONS_WORKER_RUNTIME']
-const serverlessWarning = Symbol.for('onced.serverless')
 
 /** @returns {boolean} whether the process starts workers, or builds a Next.js application */
 function isSupervisor() {
@@ -490,13 +496,12 @@ function hasProtected() {
   return calls + servers.size > 0
 }
 
-/** @type {(log: Log) => void} warns once per process */
-function warnIfServerless(log) {
+/** Throws a TypeError on a serverless platform, where only the user knows whether the process stays awake. */
+function refuseIfServerless() {
   const variable = serverlessVariables.find(name => process.env[name])
-  if (!variable || serverlessWarning in process) return
-  Reflect.set(process, serverlessWarning, true)
-  log.warn(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give named ` +
-    'operations the option resumes: false and resume them in another process, or set resumes: true if this one stays awake')
+  if (!variable) return
+  throw new TypeError(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give ` +
+    'the operation the option resumes: false and resume it in another process, or set resumes: true if this one stays awake')
 }
 
 // ---- limits.cjs -----------------------------------------------------------------------------------------------------
@@ -509,8 +514,12 @@ const cancelTimeout = 60_000 // for canceling a reserve that failed
 const maxGrantAge = 1000 // of the last reserve or renew when the operation starts
 const navigationWait = 10_000 // the default of wait for a browser, which shows only the response to a second click
 const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
+const maxRemembered = 10_000 // values in a set that would otherwise grow forever
 
 const tryTimeout = 5000
+
+/** @type {(timeout: number) => number} returns the time limit that a node gives the lookup of an operation */
+const lookupTime = timeout => Math.min(Math.max(timeout, 1000), 10_000)
 
 /** Waits for ms. A timer in the background does not keep the process alive. */
 const sleep = (ms, isBackground = false) => new Promise(resolve => {
@@ -529,6 +538,11 @@ function within(ms, promise, isBackground = false) {
     }
     Promise.resolve(promise).then(after(resolve), after(reject))
   })
+}
+
+/** @type {(set: Set<string>, value: string) => void} adds a value, and drops the oldest one if the set is full */
+function addBounded(set, value) {
+  if (set.add(value).size > maxRemembered) set.delete(set.values().next().value)
 }
 
 // ---- callers.cjs ----------------------------------------------------------------------------------------------------
@@ -988,7 +1002,6 @@ const silence = 2000 // for which a client looks for its cluster before it switc
 // balancer, and leave the other nodes to the calls.
 const calmTime = 5000
 const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
-const maxHeld = 10_000 // reservations that a client remembers
 
 /** Binding ties a client to one cluster. send sends a request to a node once. */
 class Binding {
@@ -1000,9 +1013,6 @@ class Binding {
   #addresses
   #heard = [] // the refusals since the last survey, by address
   #survey // the running one, which all calls share
-  // A developer's new node issues the same tokens as its predecessor did.
-  #held = new Set() // the open reservations on such a node
-  #orphans = new Set() // those that were open when the node was replaced
 
   constructor(nodes, pin, log, send) {
     if (pin && !isClusterID(pin)) {
@@ -1012,7 +1022,6 @@ class Binding {
     this.#cluster = pin || undefined
     this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
     this.names = nodes.map(({ host, port }) => `${host}:${port}`)
-    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
     Object.assign(this, { isPinned: Boolean(pin), log, send })
   }
 
@@ -1026,11 +1035,6 @@ class Binding {
     return this.names.length === 1 && this.#members > 1
   }
 
-  /** @returns {boolean} whether the cluster is a developer's single node */
-  get #isLocal() {
-    return this.isLoopback && this.#members === 1 && !this.isPinned
-  }
-
   /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
   bind() {
     return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
@@ -1039,7 +1043,7 @@ class Binding {
   /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
   rebind(index, { named, identity }) {
     if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
-    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
+    if (this.#cluster && !descends(identity.cluster, this.#cluster)) return
     this.#heard[index] = identity
     return this.#startSurvey()
   }
@@ -1072,22 +1076,10 @@ class Binding {
     return isForeign && !enforces
   }
 
-  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
-  hold(reservation) {
-    if (this.#orphans.has(reservation)) return false
-    if (this.#isLocal) addBounded(this.#held, reservation)
-    return true
-  }
-
-  /** Forgets a reservation that was completed or released. */
-  drop(reservation) {
-    this.#held.delete(reservation)
-  }
-
   #refusal(named, identity, unsent) {
     const found = `the node is in cluster ${identity.cluster}`
     let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
-      'or restart the caller if its cluster is gone for good'
+      'or restart the caller if its cluster is gone for good, as after a restart of onced dev'
     if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
     if (named === unknownCluster) error = 'the node is starting'
     if (!identity.cluster) error = 'the node has not found its cluster yet'
@@ -1186,13 +1178,9 @@ class Binding {
       }
       return seen
     }))
-    const next = nextCluster(sightings, current, this.#isLocal)
+    const next = nextCluster(sightings, current)
     if (!isSilent()) this.#calmUntil = performance.now() + calmTime
     if (!next || !isSilent()) return
-    if (!descends(next, current)) {
-      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
-      this.#held.clear()
-    }
     this.#use(next, sightings)
     this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
   }
@@ -1212,11 +1200,6 @@ function descends(cluster, old) {
   return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
 }
 
-/** Reports whether a client may switch to a cluster once the current one no longer responds. */
-function mayReplace({ cluster, members }, current, isLocal) {
-  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
-}
-
 /** Returns the cluster that a client starts with, or undefined if none or several qualify. */
 function firstCluster(sightings) {
   let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
@@ -1224,9 +1207,9 @@ function firstCluster(sightings) {
   return only(clusters)
 }
 
-/** Returns the cluster that replaces the current one, or undefined. */
-function nextCluster(sightings, current, isLocal) {
-  const qualifies = identity => mayReplace(identity, current, isLocal)
+/** Returns the cluster that was restored or recovered from the current one, or undefined. */
+function nextCluster(sightings, current) {
+  const qualifies = identity => descends(identity.cluster, current)
   return only(clustersIn(sightings, qualifies)) ??
     only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
 }
@@ -1251,27 +1234,22 @@ function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members },
   return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
 }
 
-/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
-const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
-
-function addBounded(set, value) {
-  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
-}
-
 // ---- nesting.cjs ----------------------------------------------------------------------------------------------------
 //
 // An error speaks only for its own operation.
 //
 // A NotExecuted or an OncedError that leaves an inner call says nothing about what the code around it has done before.
-// The error itself stays unchanged. Two things reveal where it comes from: the asynchronous context, and the time at
-// which it has left its call. A queue can lose the context. The time does not count for an error that is older than
-// its call, because unrelated calls can share such a constant.
+// Two things reveal where it comes from: the asynchronous context, and the time at which it has left its call. A queue
+// can lose the context. Unrelated calls can share an error that is older than they are, so a copy leaves the call instead.
 
 /** @type {AsyncLocalStorage<Frame>} shared by all copies of this file */
 const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new AsyncLocalStorage()
 
 /** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
 const throwers = new WeakMap()
+
+/** @type {Map<number, number>} when a failure with each status has last left a call, in any context */
+const statusTimes = new Map()
 
 /** Frame is one run of a user's function, step, lookup, or handler. */
 class Frame {
@@ -1282,13 +1260,22 @@ class Frame {
   statuses = new Set()
   /** @type {any} the last error of an inner call while mayHaveEffect is set, which can be the refusal of a guard */
   lastError
-  /** It is a protected handler without steps, and has not responded yet. */
+  /** It is a handler, a function, or a step that has no steps itself, and has not ended yet. */
   mayHaveEffect = false
 
   /** @type {(error: any) => boolean} reports whether an error is from an inner call */
   isInner(error) {
     if (!speaksForCall(error)) return false
     return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
+  }
+
+  /**
+   * Reports whether a status can be that of an inner call that has lost its context. Anyone can cause a 401, so it does
+   * not count.
+   * @type {(status: number) => boolean}
+   */
+  mayPassOn(status) {
+    return status !== 401 && Number(statusTimes.get(status)) > this.began
   }
 
   /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
@@ -1318,17 +1305,26 @@ async function noteError(call, owner) {
   const began = ++errorTimes.now
   try {
     return await call()
-  } catch (/** @type {any} */ error) {
+  } catch (/** @type {any} */ thrown) {
+    const isShared = Number(errorTimes.created.get(thrown)) < began
+    const error = isShared ? Object.setPrototypeOf(new Error(thrown.message), thrown) : thrown
+    if (!speaksForCall(error) && !isGuardRefusal(error)) throw error
     const outer = frames.getStore()
-    if (outer?.mayHaveEffect && (speaksForCall(error) || isGuardRefusal(error))) outer.lastError = error
+    if (outer?.mayHaveEffect) outer.lastError = error
+    if (!owner) statusTimes.set(error.status, ++errorTimes.now)
     if (!speaksForCall(error)) throw error
-    const isShared = Number(errorTimes.created.get(error)) < began
-    if (!isShared) errorTimes.left.set(error, ++errorTimes.now)
+    errorTimes.left.set(error, ++errorTimes.now)
     outer?.errors.set(error, true)
     if (owner) owner.errors.set(error, false)
     else outer?.statuses.add(error.status)
     throw error
   }
+}
+
+/** @type {(status: number) => void} notes that a call returns a Response that is a failure */
+function noteStatus(status) {
+  statusTimes.set(status, ++errorTimes.now)
+  frames.getStore()?.statuses.add(status)
 }
 
 // ---- outage.cjs -----------------------------------------------------------------------------------------------------
@@ -1617,6 +1613,68 @@ function readShare(share, isValid, wait) {
   throw Object.assign(error, { uncertain: false })
 }
 
+// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
+//
+// A standard Response as the result of a function.
+//
+// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
+
+/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
+
+const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
+
+/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
+const keptBodies = new WeakMap()
+
+/**
+ * It avoids instanceof, because packages such as that of Hono replace the global class.
+ * @type {(value: any) => value is Response}
+ */
+const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
+
+/** @type {(line: [string, string]) => boolean} */
+const isCookie = ([name]) => name === 'set-cookie'
+
+/** @type {(response: Response) => Promise<void>} reads the body for responseType */
+async function keepBody(response) {
+  if (keptBodies.has(response)) return
+  const read = async () => {
+    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
+    const chunks = []
+    let size = 0
+    for await (const chunk of response.body ?? []) {
+      size += chunk.length
+      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
+      chunks.push(chunk)
+    }
+    return { body_base64: Buffer.concat(chunks).toString('base64') }
+  }
+  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
+}
+
+/** The entry of extraTypes. */
+const responseType = {
+  has: isResponse,
+
+  /** @type {(response: Response) => ResponseJSON} */
+  toJSON(response) {
+    const isDecoded = Boolean(response.url) // by fetch
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
+    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
+  },
+
+  /** @type {(json: ResponseJSON, cookies?: [string, string][]) => Response} Earlier releases have stored their cookies. */
+  from({ status, headers: stored, body_base64: base64, body_omitted: reason }, cookies = []) {
+    const headers = [...stored.filter(line => !isCookie(line)), ...cookies]
+    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
+    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
+    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
+    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
+    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
+  },
+}
+
 // ---- marks.cjs ------------------------------------------------------------------------------------------------------
 //
 // Marks tell guards whether a completed operation had an effect, whatever its status. A mark is the header
@@ -1704,171 +1762,6 @@ function shorten(response) {
 function declines({ status, headers = [] }) {
   const marks = headers.filter(([name]) => name.toLowerCase() === 'onced-outcome')
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
-}
-
-// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
-//
-// A standard Response as the result of a function.
-//
-// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
-
-/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
-
-const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
-
-/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
-const keptBodies = new WeakMap()
-
-/**
- * It avoids instanceof, because packages such as that of Hono replace the global class.
- * @type {(value: any) => value is Response}
- */
-const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
-
-/** @type {(response: Response) => Promise<void>} reads the body for responseType */
-async function keepBody(response) {
-  if (keptBodies.has(response)) return
-  const read = async () => {
-    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
-    const chunks = []
-    let size = 0
-    for await (const chunk of response.body ?? []) {
-      size += chunk.length
-      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
-      chunks.push(chunk)
-    }
-    return { body_base64: Buffer.concat(chunks).toString('base64') }
-  }
-  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
-}
-
-/** The entry of extraTypes. */
-const responseType = {
-  has: isResponse,
-
-  /** @type {(response: Response) => ResponseJSON} */
-  toJSON(response) {
-    const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
-    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
-    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
-  },
-
-  /** @type {(json: ResponseJSON) => Response} */
-  from({ status, headers, body_base64: base64, body_omitted: reason }) {
-    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
-    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
-    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
-    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
-    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
-  },
-}
-
-// ---- results.cjs ----------------------------------------------------------------------------------------------------
-//
-// The results of Client.once.
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-  Response: responseType,
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
-    else if (type) note(type)
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/** @type {(response: { headers?: string[][] }) => boolean} */
-const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @returns {unknown}
- */
-function resultOf(response) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
-  }
-  return restore(json)
 }
 
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
@@ -2056,71 +1949,6 @@ function encodeValue(read, depth, token = read()) {
   }
   if (token[0] === '"') return 's' + withLength(string())
   return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
-}
-
-// ---- tags.cjs -------------------------------------------------------------------------------------------------------
-//
-// Tags.
-//
-// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
-// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
-// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
-// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
-
-/**
- * Returns the tag of a fingerprint.
- * @param {string} content
- * @returns {string}
- */
-const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
-
-/**
- * Returns the fingerprint and the tag for the request of Client.once.
- * @param {unknown} request
- * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
- */
-function identifyValue(request) {
-  const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
-  const encode = types => JSON.stringify(request, (_, value) => {
-    const type = extraTypeOf(value)
-    if (!types.includes(type)) return value
-    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
-    return { ['\0' + type]: items || String(value) }
-  })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
-  const content = digest(text)
-  const tag = tagOf(wholeText === text ? content : digest(wholeText))
-  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
-  return { fingerprint: content, tag, needsTag }
-}
-
-/** @type {(id: import('./types.cjs').Identity, owner?: string) => boolean} whether a record with the same fingerprint is for another request */
-const hasOtherTag = (id, owner = '') => Boolean(id.needsTag) && /~[\w-]{22}$/.test(owner) && !owner.endsWith(id.tag)
-
-// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
-//
-// Calls onUnknown.
-
-/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
-
-/** @type {Set<string>} the attempts that a callback already knows */
-const announced = new Set()
-
-/**
- * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
- * @param {{ client: Backend, settings: Settings }} operation
- * @param {UnknownEvent} event
- * @param {number | undefined} token of the attempt, whose number starts again after a release
- */
-function announceUnknown({ client, settings }, event, token) {
-  const { onUnknown = client.onUnknown, log = client.log } = settings
-  if (!onUnknown) return
-  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
-  if (announced.has(id)) return
-  addBounded(announced, id)
-  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 // ---- watches.cjs ----------------------------------------------------------------------------------------------------
@@ -2336,6 +2164,512 @@ function readAhead(req, max, keepsAll) {
     })
     req.read(0)
   })
+}
+
+// ---- pages.cjs ------------------------------------------------------------------------------------------------------
+//
+// Pages for browsers.
+//
+// The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
+// nothing happened.
+
+/** @type {(req: http.IncomingMessage) => boolean} whether a browser shows the response as a page */
+function isNavigation(req) {
+  const [mode] = headerLines(req, 'sec-fetch-mode') // Browsers send it only over HTTPS and to localhost.
+  return mode ? mode === 'navigate' : /^text\/html,application\/xhtml\+xml/.test(headerLines(req, 'accept')[0])
+}
+
+const nextSteps = {
+  reload: 'Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over.',
+  checkFirst: 'If you have tried this before, check whether it went through before you start over.',
+  contact: 'Do not start over until you have checked your account or contacted us.',
+}
+
+/** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
+const pageTexts = [
+  ['idempotency_conflict', 'This form was already sent',
+    'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
+  ['key_expired', 'This form was already sent',
+    'That request may have gone through, but its result is no longer available.', nextSteps.contact],
+  ['response_not_kept', 'This request was already sent',
+    'Your request was processed, but we cannot show its result again.', nextSteps.contact],
+  ['guard_already_done', 'This has already been done',
+    'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
+  ['guard_in_progress same_key', 'We are still working on an earlier request',
+    'It is for the same thing, so this one has to wait.', nextSteps.reload],
+  ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
+    'It was for the same thing, and may have gone through.', nextSteps.reload],
+  ['guard_outcome_unknown', 'We could not confirm an earlier request',
+    'It was for the same thing, and may have gone through.', nextSteps.contact],
+  ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
+  ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
+  ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
+  ['same_key', 'Please try again in a moment', 'We cannot complete your request right now.', nextSteps.reload],
+  ['unauthenticated', 'Please sign in', 'You are not signed in, or your session has ended.', nextSteps.checkFirst],
+  ['request_too_large', 'This form is too large',
+    'Go back, and choose smaller files or enter less text.', nextSteps.checkFirst],
+  ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
+]
+
+/** @type {(req: http.IncomingMessage) => string} returns the page that sent a request, or "/"; it never leads to another host */
+function backLink(req) {
+  const [, host, path] = /^https?:\/\/([^/]+)(\/[\w%?~-][!-~]*)$/.exec(headerLines(req, 'referer')[0]) ?? []
+  return ['host', ':authority'].some(name => headerLines(req, name).includes(host)) ? path : '/'
+}
+
+/** @type {(error: OncedError, req: http.IncomingMessage) => string} */
+function pageOf({ code, retry, detail }, req) {
+  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
+  const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
+  const escape = (/** @type {unknown} */ text) => String(text).replace(/[<>&'"]/g, sign => entities[sign])
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>${title}</title>
+<style>
+body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
+h1 { font-size: 1.625rem; line-height: 1.25 }
+footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
+</style>
+<main>
+<h1>${title}</h1>
+<p>${what}</p>
+<p>${next}</p>
+<p><a href="${escape(backLink(req))}">Back to the website</a></p>
+</main>
+<footer>
+<p>Details for support: <code>${code}</code>: ${escape(detail)}</p>
+<p></p>
+</footer>
+</html>
+`
+}
+
+// ---- responses.cjs --------------------------------------------------------------------------------------------------
+//
+// Responses.
+//
+// Headers are objects with names in lower case, as in res.getHeaders(). The API has an array of lines.
+
+/** Returns the outcome of a handler from its status, and from the header Onced-Outcome if it is set. */
+function outcomeOf(status, report) {
+  if (String(report) === 'declined') return 'executed' // Its response is the result.
+  if (report !== undefined) return ['executed', 'not-executed'].includes(String(report)) ? String(report) : 'unknown'
+  if ([401, 421, 425, 429, 307, 308].includes(status)) return 'not-executed'
+  return status === 408 || status >= 500 ? 'unknown' : 'executed'
+}
+
+/** Reports whether clients would take a response for the final result, although the operation may have happened. */
+function misleads(status, outcome, mayHaveRunBefore) {
+  return status < 500 && (outcome === 'unknown' || outcome === 'not-executed' && mayHaveRunBefore && status >= 400)
+}
+
+/** Returns the headers that say whether a response is a replay, and how long it is stored. */
+function markers(replayed, expires) {
+  return { 'idempotency-replayed': String(replayed), ...expires && { 'idempotency-expires': expires } }
+}
+
+/** Returns the response to a duplicate of a completed operation. */
+async function replay({ response, expires_at: expires }, req, settings) {
+  const { status } = response
+  if (response.body_omitted) {
+    const detail = `the operation is done (status ${status}), but its response was not kept`
+    const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
+    return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
+  }
+  const headers = {}
+  for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
+    const lower = name.toLowerCase()
+    headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
+  }
+  const all = { ...replayable(headers, settings), ...passedMark(status, headers['onced-outcome']), ...markers(true, expires) }
+  const body = bytesOf(response)
+  const decoded = await decodeFor(req, headers['content-encoding'], body)
+  if (!decoded) return { status, headers: all, body }
+  return { status, headers: omit(all, ['content-encoding', 'content-digest', 'repr-digest']), body: decoded }
+}
+
+/** The function of zlib that removes each content coding. Older versions of Node.js lack the one for zstd. */
+const decoders = {
+  gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress',
+}
+
+/**
+ * Decompresses a stored body if the retry does not accept its codings. Returns undefined if the body must be sent as
+ * it is: if the retry accepts it, or if it is invalid or too large. The status still says what happened.
+ * @param {http.IncomingMessage} req
+ * @param {string | string[] | undefined} lines of the header Content-Encoding
+ * @param {Buffer} body
+ * @returns {Promise<Buffer | undefined>}
+ */
+async function decodeFor(req, lines, body) {
+  const listOf = (values = '') => String(values).toLowerCase().match(/[^,]+/g)?.map(item => item.trim()) ?? []
+  const accepted = new Map(listOf(headerLines(req, 'accept-encoding')).map(item => {
+    return [item.split(';')[0].trim(), !/;\s*q=0(\.0*)?$/.test(item)]
+  }))
+  const codings = listOf(lines).filter(coding => coding !== 'identity')
+  if (codings.every(coding => accepted.get(coding) ?? accepted.get('*'))) return
+  try {
+    for (const coding of codings.reverse()) {
+      body = await promisify(zlib[decoders[coding]])(body, { maxOutputLength: maxDecoded })
+    }
+    return body
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the headers that a replay includes. */
+function replayable(headers, { keepHeaders }) {
+  const keep = keepHeaders.map(name => name.toLowerCase())
+  return omit(endToEnd(headers), ['set-cookie', 'www-authenticate', 'date'].filter(name => !keep.includes(name)))
+}
+
+/** Returns the headers that are meant for the client, not for one connection or for onced. */
+function endToEnd(headers) {
+  const named = String(headers.connection ?? '').toLowerCase().split(/[\s,]+/)
+  return omit(headers, [...named, 'connection', 'proxy-connection', 'keep-alive', 'te', 'trailer', 'transfer-encoding',
+    'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
+}
+
+/** @type {(object: any, names: string[]) => Record<string, any>} */
+function omit(object, names) {
+  const rest = {}
+  for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
+  return rest
+}
+
+/** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
+const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
+
+/**
+ * Returns the standard Response for an error of onced, also from another copy of this file. Throws any other error.
+ * @param {any} error
+ * @returns {Response}
+ */
+function errorResponse(error) {
+  if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
+  if (isClusterProblem(error)) {
+    if (shouldLog(error)) console.error('onced: a request has failed:', String(error))
+    error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
+  }
+  const { body, ...init } = problem(error)
+  const handler = throwers.get(error) ?? frames.getStore()
+  if (handler?.mayHaveEffect) { // Only the handler can say that nothing has happened.
+    delete init.headers['onced-outcome']
+    handler.statuses.add(init.status)
+    handler.lastError = error
+  }
+  return new Response(body, init)
+}
+
+/** Returns the response for an error before the handler has started. */
+function refusal(error, req, log) {
+  if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
+  if (shouldLog(error)) log.error('onced: a request was refused because its key could not be reserved:', error)
+  const detail = 'the idempotency key could not be reserved, so nothing was started'
+  return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
+}
+
+/** Returns the response for an error: JSON or, for a browser, a page. */
+function problem(error, req, headers = {}) {
+  const { code, detail, status, retry } = error
+  const seconds = Math.ceil(error.retryAfter ?? 0) || (code === 'unavailable' ? 1 : undefined)
+  const body = { type: `/problems/${code}`, title: codes[code][2], status, detail, code, retry, retry_after: seconds }
+  headers = { 'content-type': 'application/problem+json', 'cache-control': 'no-store', ...headers }
+  if (seconds) headers['retry-after'] = String(seconds)
+  if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
+  // A gateway in front of the service must not store these errors as results.
+  if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
+  if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
+  if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
+  return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error, req)) }
+}
+
+/** Sends a response instead of the handler. */
+function answer({ res, headers }, response) {
+  respond(res, { ...response, headers: { ...headers, ...response.headers } })
+}
+
+/** Sends a complete response. Its headers replace those that are already set. */
+function respond(res, { status, reason = http.STATUS_CODES[status], headers, body }, { writeHead, end } = res) {
+  if (res.destroyed || res.headersSent) return
+  const hasBody = status !== 204 && status !== 304
+  setHeaders(res, Object.assign({}, headers, hasBody && { 'content-length': body.length }))
+  if (res.req?.httpVersionMajor === 2) writeHead.call(res, status) // HTTP/2 has no reasons.
+  else writeHead.call(res, status, reason)
+  end.call(res, hasBody ? body : undefined)
+}
+
+function setHeaders(res, headers) {
+  for (const name of res.getHeaderNames()) if (!(name in headers) && name !== 'connection') res.removeHeader(name)
+  for (const [name, value] of Object.entries(headers)) {
+    if (String(res.getHeader(name)) !== String(value)) res.setHeader(titleCase(name), value)
+  }
+}
+
+/**
+ * Returns the names and values in the last argument of res.writeHead.
+ * @param {any} headers an object, [name, value, name, value, ...], or [[name, value], ...]
+ * @returns {[string, unknown][]}
+ */
+function headerEntries(headers) {
+  if (!Array.isArray(headers)) return Object.entries(headers ?? {})
+  const grouped = {}
+  const list = headers.flat()
+  for (let i = 0; i < list.length; i += 2) (grouped[list[i]] ??= []).push(list[i + 1])
+  return Object.entries(grouped)
+}
+
+/**
+ * Returns the headers that are stored. Those that were set before the handler belong to each request.
+ * @param {object} headers
+ * @param {{ headers: object }} call
+ * @param {object} settings
+ * @returns {object}
+ */
+function storedHeaders(headers, call, settings) {
+  const inherited = Object.keys(headers).filter(name => String(call.headers[name]) === String(headers[name]))
+  return omit(replayable(headers, settings), inherited)
+}
+
+// ---- failures.cjs ---------------------------------------------------------------------------------------------------
+//
+// A standard Response that says that its function has failed. It is treated like a thrown error, so it is never stored.
+
+/** @import { Frame } from './nesting.cjs' */
+
+/** @type {WeakMap<object, { frame: Frame, response: Response }>} what each error of checkResponse stands for */
+const failedResponses = new WeakMap()
+
+/**
+ * Returns the outcome of a function that has returned a Response. Only its own Onced-Outcome says that nothing has happened.
+ * A status, or the header of another service, can follow an effect.
+ * @param {Response} response
+ * @param {Frame} frame of the function
+ * @returns {string}
+ */
+function outcomeOfResponse({ status, headers, url }, frame) {
+  const report = headers.get('onced-outcome')
+  const isFetched = Boolean(url)
+  if (report === 'not-executed' && isFetched) return 'unknown'
+  if (report !== null) return outcomeOf(status, report)
+  if (status >= 200 && status < 400) return 'executed'
+  const mayBeRunning = isFetched && status === 409
+  const isResult = status >= 400 && outcomeOf(status) === 'executed' && !mayBeRunning && !frame.statuses.has(status)
+  return isResult ? 'executed' : 'unknown'
+}
+
+/** @type {(value: unknown, frame: Frame) => unknown} returns the result of a function, unless it is a failure */
+function checkResponse(value, frame) {
+  if (!isResponse(value)) return value
+  const outcome = outcomeOfResponse(value, frame)
+  if (outcome === 'executed') return value
+  const Failure = outcome === 'not-executed' ? NotExecuted : Error
+  const error = new Failure(`the function returned a Response with the status ${value.status}`, { cause: value })
+  failedResponses.set(error, { frame, response: value })
+  throw error
+}
+
+/**
+ * Returns the Response that checkResponse has replaced with an error, and throws any other error. The Response loses its
+ * Onced-Outcome, which says nothing about the code around the call.
+ * @param {any} error
+ * @param {Frame} frame of the function
+ * @returns {Response}
+ */
+function failedResponse(error, frame) {
+  const failure = failedResponses.get(error)
+  if (failure?.frame !== frame) throw error
+  const { response, response: { status, statusText } } = failure
+  noteStatus(status)
+  if (response.headers.get('onced-outcome') !== 'not-executed') return response
+  const headers = new Headers(response.headers)
+  const decoded = response.url ? ['content-encoding', 'content-length'] : [] // by fetch
+  for (const name of ['onced-outcome', ...decoded]) headers.delete(name)
+  return new Response(response.bodyUsed ? null : response.body, { status, statusText, headers })
+}
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** The property of an encoded result with the cookies of each Response in it. They are not stored, and only the first call gets them. */
+const firstCookies = Symbol('cookies')
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any, cookies?: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+  Response: responseType,
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  /** @type {unknown[]} */
+  const cookies = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
+    else if (type) note(type)
+    if (type === 'Response') cookies.push([...original.headers].filter(isCookie))
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body, [firstCookies]: cookies }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/** @type {(response: { headers?: string[][] }) => boolean} */
+const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @param {any} [encoded] the result of responseOf, for the first call
+ * @returns {unknown}
+ */
+function resultOf(response, encoded) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  const cookies = [...encoded?.[firstCookies] ?? []]
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value, type === 'Response' ? cookies.shift() : undefined) : value
+  }
+  return restore(json)
+}
+
+// ---- tags.cjs -------------------------------------------------------------------------------------------------------
+//
+// Tags.
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
+}
+
+/** @type {(id: import('./types.cjs').Identity, owner?: string) => boolean} whether a record with the same fingerprint is for another request */
+const hasOtherTag = (id, owner = '') => Boolean(id.needsTag) && /~[\w-]{22}$/.test(owner) && !owner.endsWith(id.tag)
+
+// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
+//
+// Calls onUnknown.
+
+/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
+
+/** @type {Set<string>} the attempts that a callback already knows */
+const announced = new Set()
+
+/**
+ * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
+ * @param {{ client: Backend, settings: Settings }} operation
+ * @param {UnknownEvent} event
+ * @param {number | undefined} token of the attempt, whose number starts again after a release
+ */
+function announceUnknown({ client, settings }, event, token) {
+  const { onUnknown = client.onUnknown, log = client.log } = settings
+  if (!onUnknown) return
+  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
+  if (announced.has(id)) return
+  addBounded(announced, id)
+  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 // ---- call.cjs -------------------------------------------------------------------------------------------------------
@@ -2899,12 +3233,13 @@ function checkResult(value) {
 }
 
 /** @type {(value: unknown, response: Response) => unknown} returns a result as its replays will */
-const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response, response)
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
   if (isResponse(value)) await keepBody(value)
   const response = responseOf(value)
+  if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
   return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
 }
 
@@ -2920,6 +3255,7 @@ async function perform(operation, fn) {
   const { timeout, steps, onLapse } = operation.settings
   const endLimit = timeout ? limitTime(operation, timeout) : undefined
   let value
+  operation.frame.mayHaveEffect = !steps
   try {
     value = checkResult(await fn(operation.reservation()))
   } catch (error) {
@@ -2931,6 +3267,7 @@ async function perform(operation, fn) {
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
+    operation.frame.mayHaveEffect = false
     endLimit?.()
   }
   const stop = await operation.endSteps()
@@ -2940,275 +3277,6 @@ async function perform(operation, fn) {
   if (result?.other) return operation.replay(result.other.response)
   if (!result?.recorded) throw outcomeUnknown(operation.canChange(result))
   return asStored(value, response)
-}
-
-// ---- pages.cjs ------------------------------------------------------------------------------------------------------
-//
-// Pages for browsers.
-//
-// The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
-// nothing happened.
-
-/** @type {(req: http.IncomingMessage) => boolean} whether a browser shows the response as a page */
-function isNavigation(req) {
-  const [mode] = headerLines(req, 'sec-fetch-mode') // Browsers send it only over HTTPS and to localhost.
-  return mode ? mode === 'navigate' : /^text\/html,application\/xhtml\+xml/.test(headerLines(req, 'accept')[0])
-}
-
-const nextSteps = {
-  reload: 'Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over.',
-  checkFirst: 'If you have tried this before, check whether it went through before you start over.',
-  contact: 'Do not start over until you have checked your account or contacted us.',
-}
-
-/** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
-const pageTexts = [
-  ['idempotency_conflict', 'This form was already sent',
-    'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
-  ['key_expired', 'This form was already sent',
-    'That request may have gone through, but its result is no longer available.', nextSteps.contact],
-  ['response_not_kept', 'This request was already sent',
-    'Your request was processed, but we cannot show its result again.', nextSteps.contact],
-  ['guard_already_done', 'This has already been done',
-    'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
-  ['guard_in_progress same_key', 'We are still working on an earlier request',
-    'It is for the same thing, so this one has to wait.', nextSteps.reload],
-  ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
-    'It was for the same thing, and may have gone through.', nextSteps.reload],
-  ['guard_outcome_unknown', 'We could not confirm an earlier request',
-    'It was for the same thing, and may have gone through.', nextSteps.contact],
-  ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
-  ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
-  ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
-  ['same_key', 'Please try again in a moment', 'We cannot complete your request right now.', nextSteps.reload],
-  ['unauthenticated', 'Please sign in', 'You are not signed in, or your session has ended.', nextSteps.checkFirst],
-  ['request_too_large', 'This form is too large',
-    'Go back, and choose smaller files or enter less text.', nextSteps.checkFirst],
-  ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
-]
-
-/** @type {(req: http.IncomingMessage) => string} returns the page that sent a request, or "/"; it never leads to another host */
-function backLink(req) {
-  const [, host, path] = /^https?:\/\/([^/]+)(\/[\w%?~-][!-~]*)$/.exec(headerLines(req, 'referer')[0]) ?? []
-  return ['host', ':authority'].some(name => headerLines(req, name).includes(host)) ? path : '/'
-}
-
-/** @type {(error: OncedError, req: http.IncomingMessage) => string} */
-function pageOf({ code, retry, detail }, req) {
-  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
-  const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
-  const escape = (/** @type {unknown} */ text) => String(text).replace(/[<>&'"]/g, sign => entities[sign])
-  return `<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-<title>${title}</title>
-<style>
-body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
-h1 { font-size: 1.625rem; line-height: 1.25 }
-footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
-</style>
-<main>
-<h1>${title}</h1>
-<p>${what}</p>
-<p>${next}</p>
-<p><a href="${escape(backLink(req))}">Back to the website</a></p>
-</main>
-<footer>
-<p>Details for support: <code>${code}</code>: ${escape(detail)}</p>
-<p></p>
-</footer>
-</html>
-`
-}
-
-// ---- responses.cjs --------------------------------------------------------------------------------------------------
-//
-// Responses.
-//
-// Headers are objects with names in lower case, as in res.getHeaders(). The API has an array of lines.
-
-/** Returns the outcome of a handler from its status, and from the header Onced-Outcome if it is set. */
-function outcomeOf(status, report) {
-  if (String(report) === 'declined') return 'executed' // Its response is the result.
-  if (report !== undefined) return ['executed', 'not-executed'].includes(String(report)) ? String(report) : 'unknown'
-  if ([401, 421, 425, 429, 307, 308].includes(status)) return 'not-executed'
-  return status === 408 || status >= 500 ? 'unknown' : 'executed'
-}
-
-/** Reports whether clients would take a response for the final result, although the operation may have happened. */
-function misleads(status, outcome, mayHaveRunBefore) {
-  return status < 500 && (outcome === 'unknown' || outcome === 'not-executed' && mayHaveRunBefore && status >= 400)
-}
-
-/** Returns the headers that say whether a response is a replay, and how long it is stored. */
-function markers(replayed, expires) {
-  return { 'idempotency-replayed': String(replayed), ...expires && { 'idempotency-expires': expires } }
-}
-
-/** Returns the response to a duplicate of a completed operation. */
-async function replay({ response, expires_at: expires }, req, settings) {
-  const { status } = response
-  if (response.body_omitted) {
-    const detail = `the operation is done (status ${status}), but its response was not kept`
-    const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
-    return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
-  }
-  const headers = {}
-  for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
-    const lower = name.toLowerCase()
-    headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
-  }
-  const all = { ...replayable(headers, settings), ...passedMark(status, headers['onced-outcome']), ...markers(true, expires) }
-  const body = bytesOf(response)
-  const decoded = await decodeFor(req, headers['content-encoding'], body)
-  if (!decoded) return { status, headers: all, body }
-  return { status, headers: omit(all, ['content-encoding', 'content-digest', 'repr-digest']), body: decoded }
-}
-
-/** The function of zlib that removes each content coding. Older versions of Node.js lack the one for zstd. */
-const decoders = {
-  gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress',
-}
-
-/**
- * Decompresses a stored body if the retry does not accept its codings. Returns undefined if the body must be sent as
- * it is: if the retry accepts it, or if it is invalid or too large. The status still says what happened.
- * @param {http.IncomingMessage} req
- * @param {string | string[] | undefined} lines of the header Content-Encoding
- * @param {Buffer} body
- * @returns {Promise<Buffer | undefined>}
- */
-async function decodeFor(req, lines, body) {
-  const listOf = (values = '') => String(values).toLowerCase().match(/[^,]+/g)?.map(item => item.trim()) ?? []
-  const accepted = new Map(listOf(headerLines(req, 'accept-encoding')).map(item => {
-    return [item.split(';')[0].trim(), !/;\s*q=0(\.0*)?$/.test(item)]
-  }))
-  const codings = listOf(lines).filter(coding => coding !== 'identity')
-  if (codings.every(coding => accepted.get(coding) ?? accepted.get('*'))) return
-  try {
-    for (const coding of codings.reverse()) {
-      body = await promisify(zlib[decoders[coding]])(body, { maxOutputLength: maxDecoded })
-    }
-    return body
-  } catch {
-    return undefined
-  }
-}
-
-/** Returns the headers that a replay includes. */
-function replayable(headers, { keepHeaders }) {
-  const keep = keepHeaders.map(name => name.toLowerCase())
-  return omit(endToEnd(headers), ['set-cookie', 'www-authenticate', 'date'].filter(name => !keep.includes(name)))
-}
-
-/** Returns the headers that are meant for the client, not for one connection or for onced. */
-function endToEnd(headers) {
-  const named = String(headers.connection ?? '').toLowerCase().split(/[\s,]+/)
-  return omit(headers, [...named, 'connection', 'proxy-connection', 'keep-alive', 'te', 'trailer', 'transfer-encoding',
-    'upgrade', 'proxy-authenticate', 'proxy-authorization', 'content-length', 'onced-outcome'])
-}
-
-/** @type {(object: any, names: string[]) => Record<string, any>} */
-function omit(object, names) {
-  const rest = {}
-  for (const name of Object.keys(object)) if (!names.includes(name)) rest[name] = object[name]
-  return rest
-}
-
-/** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
-const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
-
-/**
- * Returns the standard Response for an error of onced, also from another copy of this file. Throws any other error.
- * @param {any} error
- * @returns {Response}
- */
-function errorResponse(error) {
-  if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
-  if (isClusterProblem(error)) {
-    if (shouldLog(error)) console.error('onced: a request has failed:', String(error))
-    error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
-  }
-  const { body, ...init } = problem(error)
-  const handler = throwers.get(error) ?? frames.getStore()
-  if (handler?.mayHaveEffect) { // Only the handler can say that nothing has happened.
-    delete init.headers['onced-outcome']
-    handler.statuses.add(init.status)
-    handler.lastError = error
-  }
-  return new Response(body, init)
-}
-
-/** Returns the response for an error before the handler has started. */
-function refusal(error, req, log) {
-  if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
-  if (shouldLog(error)) log.error('onced: a request was refused because its key could not be reserved:', error)
-  const detail = 'the idempotency key could not be reserved, so nothing was started'
-  return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
-}
-
-/** Returns the response for an error: JSON or, for a browser, a page. */
-function problem(error, req, headers = {}) {
-  const { code, detail, status, retry } = error
-  const seconds = Math.ceil(error.retryAfter ?? 0) || (code === 'unavailable' ? 1 : undefined)
-  const body = { type: `/problems/${code}`, title: codes[code][2], status, detail, code, retry, retry_after: seconds }
-  headers = { 'content-type': 'application/problem+json', 'cache-control': 'no-store', ...headers }
-  if (seconds) headers['retry-after'] = String(seconds)
-  if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
-  // A gateway in front of the service must not store these errors as results.
-  if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
-  if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
-  if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
-  return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error, req)) }
-}
-
-/** Sends a response instead of the handler. */
-function answer({ res, headers }, response) {
-  respond(res, { ...response, headers: { ...headers, ...response.headers } })
-}
-
-/** Sends a complete response. Its headers replace those that are already set. */
-function respond(res, { status, reason = http.STATUS_CODES[status], headers, body }, { writeHead, end } = res) {
-  if (res.destroyed || res.headersSent) return
-  const hasBody = status !== 204 && status !== 304
-  setHeaders(res, Object.assign({}, headers, hasBody && { 'content-length': body.length }))
-  if (res.req?.httpVersionMajor === 2) writeHead.call(res, status) // HTTP/2 has no reasons.
-  else writeHead.call(res, status, reason)
-  end.call(res, hasBody ? body : undefined)
-}
-
-function setHeaders(res, headers) {
-  for (const name of res.getHeaderNames()) if (!(name in headers) && name !== 'connection') res.removeHeader(name)
-  for (const [name, value] of Object.entries(headers)) {
-    if (String(res.getHeader(name)) !== String(value)) res.setHeader(titleCase(name), value)
-  }
-}
-
-/**
- * Returns the names and values in the last argument of res.writeHead.
- * @param {any} headers an object, [name, value, name, value, ...], or [[name, value], ...]
- * @returns {[string, unknown][]}
- */
-function headerEntries(headers) {
-  if (!Array.isArray(headers)) return Object.entries(headers ?? {})
-  const grouped = {}
-  const list = headers.flat()
-  for (let i = 0; i < list.length; i += 2) (grouped[list[i]] ??= []).push(list[i + 1])
-  return Object.entries(grouped)
-}
-
-/**
- * Returns the headers that are stored. Those that were set before the handler belong to each request.
- * @param {object} headers
- * @param {{ headers: object }} call
- * @param {object} settings
- * @returns {object}
- */
-function storedHeaders(headers, call, settings) {
-  const inherited = Object.keys(headers).filter(name => String(call.headers[name]) === String(headers[name]))
-  return omit(replayable(headers, settings), inherited)
 }
 
 // ---- lookups.cjs ----------------------------------------------------------------------------------------------------
@@ -3284,6 +3352,17 @@ class Lookup {
         answer = { ...answer, response: shorter }
       }
     }
+  }
+
+  /**
+   * Returns how an operation has ended whose response says that nothing has happened. Its handler has responded, so
+   * "not found" counts at once.
+   * @param {import('./operation.cjs').Operation} operation
+   * @returns {Promise<import('./types.cjs').Ending>}
+   */
+  async verifyRelease({ id: { key, account, request }, attempt, settings }) {
+    const { answer } = await this.ask({ key, account, request, attempt, within: `${lookupTime(Number(settings.timeout))}ms` })
+    return { ...answer, outcome: answer.outcome === 'not_executed' ? 'not-executed' : answer.outcome }
   }
 
   /**
@@ -3454,7 +3533,7 @@ class Step extends Operation {
     const { id: { key, account }, settings: { lookup, timeout } } = this
     if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
     const { attempt, request } = await this.client.get(key, this.options)
-    const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
+    const limit = lookupTime(Number(timeout))
     const { answer, found } = await new Lookup(lookup.find, { log: lookup.log }).ask({ key, account, request, attempt, within: `${limit}ms` })
     if (answer.response) return asStored(found, answer.response)
     throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
@@ -3466,8 +3545,9 @@ class Step extends Operation {
     const result = await super.record(ending) // It omits a body that the node refuses.
     const { onLapse, lookup, log = this.client.log } = this.settings
     if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
-      if (!loggedLosses.has(log)) loggedLosses.set(log, new Set())
-      addBounded(loggedLosses.get(log), this.name)
+      const names = loggedLosses.get(log) ?? new Set()
+      loggedLosses.set(log, names)
+      addBounded(names, this.name)
       log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
         `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
     }
@@ -3615,7 +3695,7 @@ class SteppedOperation extends Operation {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
         this.#hasStarted = true
         try {
-          return await step.frame.run(() => fn({ key, attempt, token, signal }), canChange)
+          return checkResponse(await step.frame.run(() => fn({ key, attempt, token, signal }), canChange), step.frame)
         } catch (error) {
           hasThrown = true
           if (error instanceof NotExecuted) await this.beforeRelease(step)
@@ -3791,7 +3871,7 @@ class Attempt extends SteppedOperation {
     this.#noteProgress()
     this.closeSteps()
     if ('response' in end) return this.#finish(end)
-    throw await this.#fail(end)
+    return failedResponse(await this.#fail(end), this.frame)
   }
 
   /** @type {(cause: unknown) => Promise<unknown>} */
@@ -3872,6 +3952,7 @@ class Attempt extends SteppedOperation {
     let value
     try {
       value = checkResult(await fn({ ...reservation, step, account: this.id.account }))
+      checkResponse(value, this.frame)
     } catch (error) {
       return this.#afterError(error)
     }
@@ -4270,6 +4351,18 @@ class Payment {
   }
 
   /**
+   * Is like observe, but throws the refusal of an order that may be paid. It needs no cluster.
+   * @param {number} timeout of the operation
+   * @returns {Promise<PaymentField>}
+   */
+  async admit(timeout) {
+    const status = await this.#status(lookupTime(timeout))
+    if (status === 'unpaid' || status === 'failed') return { ...this.field, answer: { status } }
+    if (status === 'paid') throw alreadyPaid()
+    throw new OncedError('guard_in_progress', 'A payment of the order may still succeed.', { retry_after: 1 })
+  }
+
+  /**
    * Runs the lookup. After a failure, it logs the reason and returns "unknown".
    * @param {number} limit in milliseconds
    * @returns {Promise<string>}
@@ -4329,8 +4422,8 @@ function callerOf(options) {
   if (!isPlainObject(options) || Object.keys(options).some(name => name !== 'account')) {
     throw new TypeError('onced: the third argument of a named operation must be { account }, without other options')
   }
-  const account = accountOf(options.account)
-  if (account && !/^(\s*|undefined|null)$/.test(account)) return account
+  const account = customerOf(options.account)
+  if (account) return account
   throw new OncedError('unauthenticated', 'the request does not belong to an account')
 }
 
@@ -4346,6 +4439,7 @@ function registerOperation(client, name, fn, options) {
   checkName('the name of an operation', name)
   checkFunction('operation', fn)
   const { pays, within, labels, oncePer, oneAtATime, resumes, ...settings } = { ...readNamedOptions(options), name }
+  if (resumes === undefined) refuseIfServerless()
 
   /**
    * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
@@ -4391,7 +4485,6 @@ function registerOperation(client, name, fn, options) {
 
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
-  if (resumes === undefined) warnIfServerless(client.log)
   /** @type {typeof call} */
   const callLatest = (...args) => noteError(() => (servingFor(registration).call ?? call)(...args))
   return Object.assign(callLatest, { close: registration.close })
@@ -4445,16 +4538,21 @@ const registeredAs = Symbol.for('onced.lookup')
  * @param {Backend} client
  * @param {string} key
  * @param {(reservation: object) => unknown} fn
- * @param {{ request?: unknown, account?: unknown }} options
+ * @param {{ request?: unknown, account?: unknown }} given
  * @returns {Promise<unknown>}
  */
-async function performOnce(client, key, fn, { request = null, account, ...options } = {}) {
+async function performOnce(client, key, fn, given = {}) {
   checkFunction('once', fn)
+  const { request = null, account: customer, ...options } = given
+  const account = customerOf(customer)
+  if ('account' in given && !account) {
+    throw new OncedError('unauthenticated', 'the account is empty; if the work belongs to no account, omit the option')
+  }
   const settings = readOperationOptions(options, onceOptions)
   warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
-  const payment = pays && new Payment(pays, accountOf(account), client.log)
+  const payment = pays && new Payment(pays, account, client.log)
   if (settings.lookup) {
     const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
@@ -4469,10 +4567,13 @@ async function performOnce(client, key, fn, { request = null, account, ...option
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  const id = { key, account: accountOf(account), subject, payment, ...identifyValue(request) }
+  const id = { key, account, subject, payment, ...identifyValue(request) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
-  return runCall(() => perform(operation, reservation => operation.frame.run(() => fn(reservation), canChange)))
+  const { frame } = operation
+  /** @type {typeof fn} */
+  const run = async reservation => checkResponse(await frame.run(() => fn(reservation), canChange), frame)
+  return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 
 /** @type {typeof performOnce} */
@@ -4552,7 +4653,7 @@ class Client {
     const maxWait = milliseconds('wait', wait)
     const fields = Object.assign(apiFields(options, notFields), subjectFields(readSubject(options)), { fingerprint, owner })
     const body = left => Object.assign(fields, { wait: `${left}ms` })
-    const { pays, lookup, operation, lease } = options
+    const { pays, lookup, lease } = options
     const isValid = ({ token, replayed, response, question }) => {
       return question ? (question.order ? pays : lookup) && question.token > 0 : replayed ? response : token > 0
     }
@@ -4561,12 +4662,6 @@ class Client {
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, more)
       if (result.question) return result
-      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
-        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        const outcome = operation && 'unknown' // A release could drop a call that was promised to be stored.
-        await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
-        return await this.reserve(key, { ...options, scope, account, wait, fingerprint, owner: 'r' + owner })
-      }
       if (result.repeated && performance.now() - sent > milliseconds('lease', lease ?? '30s') / 2) {
         const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
         throw Object.assign(late, { uncertain: true })
@@ -4580,26 +4675,18 @@ class Client {
 
   /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
   complete(key, token, response, options) {
-    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
+    return this.#call(key, 'complete', () => ({ token, ...completion(response) }), options, undefined, { mayJoin: true })
   }
 
   /** Makes the key unused again, because nothing happened. */
   release(key, token, options) {
-    return this.#end(key, token, 'release', () => ({ token }), options)
-  }
-
-  async #end(key, token, name, body, options) {
-    const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held, mayJoin: true })
-    this.#binding.drop(held)
-    return result
+    return this.#call(key, 'release', () => ({ token }), options, undefined, { mayJoin: true })
   }
 
   /** Starts a new lease. */
   renew(key, token, { lease, timeout, ...options } = {}) {
     const body = () => ({ token, ...apiFields({ lease }) })
-    const held = reservationOf(key, token, options)
-    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout })
   }
 
   /** Returns the record of a key. */
@@ -4664,7 +4751,6 @@ class Client {
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
   lastRequests(key, call, body, options) {
-    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
     return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
   }
 
@@ -4706,22 +4792,21 @@ class Client {
   }
 
   /**
-   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
-   * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node.
+   * A call with the signal background ends with it, logs nothing, and does not
    * keep the process alive. With mayJoin, its first try can be part of a batch. A long outage refuses a call that begins an
    * operation at once. With mayWithholdWait, a load balancer gets the wait only after a node has said that the key is busy.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held, background, mayJoin, begins } = more
+    const { wait = 0, timeout = this.timeout, background, mayJoin, begins } = more
     let mayWithholdWait = wait > 0 && more.mayWithholdWait
     const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
-    const isOrphan = () => held && !this.#binding.hold(held)
     const isHurried = begins && this.#outage.hurries(wait, timeout)
-    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && !isOrphan() && this.#batches.join(name, checkKey(key), body, options)
+    const joined = mayJoin && !isHurried && timeout >= minBatchedTimeout && this.#batches.join(name, checkKey(key), body, options)
     if (joined) {
       const share = readShare(await joined, isValid, wait)
       if (share.result) return share.result
@@ -4758,10 +4843,6 @@ class Client {
       const request = requests(nodeWait)[node.index]
       if (nodeWait) request.check = abandon => this.#outage.check(node.index, limit, abandon)
       if (background) request.signal = background
-      if (isOrphan()) {
-        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
-        throw Object.assign(error, { uncertain, fromNode: true })
-      }
       let result
       try {
         this.#batches.inFlight++
@@ -5381,7 +5462,8 @@ class MemoryClient extends Client {
  * @param {HeldResponse} held
  * @returns {Promise<void>}
  */
-async function runKoa({ request: ctx, req, res, next, middleware }, watch, held) {
+async function runKoa(call, watch, held) {
+  const { request: ctx, req, res, next, middleware } = call
   // Koa omits the body, or the response to an error, if the connection is not writable.
   const isWritable = () => Reflect.get(Object.getPrototypeOf(ctx.response), 'writable', ctx.response)
   const writable = () => held.hidesDisconnect ? !res.writableEnded : isWritable()
@@ -5417,12 +5499,33 @@ async function runKoa({ request: ctx, req, res, next, middleware }, watch, held)
   const dispatch = i => rest[i](ctx, async () => dispatch(i + 1))
   await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
   for (const error of raised) watch.passOn(error)
+  call.mayBeComposed = () => mayBeComposed(ctx, watch)
   // Only an error of earlier middleware can still change a success. An unwrapped function can have caught an error.
   if (ctx.status < 300 || !enteredKoaRoutes.has(watch) && koaStepsAfter(ctx, middleware) > 1) watch.mayFree = false
 }
 
 /** @type {WeakSet<Watch>} those for which a wrapped function of a router has run */
 const enteredKoaRoutes = new WeakSet()
+
+/** @type {WeakMap<Watch, Function>} the wrapped function that was entered last */
+const lastKoaSteps = new WeakMap()
+
+/**
+ * Reports whether the handler may be inside koa-compose, where an error handler can turn its error into a response unseen.
+ * All functions that it returns have the same code.
+ * @param {any} ctx
+ * @param {Watch} watch
+ * @returns {boolean}
+ */
+function mayBeComposed(ctx, watch) {
+  const code = String(ctx.app.compose?.([]))
+  const isComposed = step => String(step[unwrapped] ?? step) === code
+  if (lastKoaSteps.has(watch)) return isComposed(lastKoaSteps.get(watch)) && !watch.isInCheck()
+  // The function that contains the handler was entered before the middleware, or before it was wrapped.
+  const routes = koaLayers(ctx).filter(({ methods }) => methods.length > 0)
+  if (routes.length > 0) return routes.some(({ stack }) => isComposed(stack.at(-1)))
+  return ctx.app.middleware.some(step => isComposed(step) && !koaPrecedesRoute(ctx, step))
+}
 
 /**
  * Returns how many functions of the request's router follow the middleware.
@@ -5509,6 +5612,8 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
   if (step[unwrapped]) return step
   const observe = async (watch, ctx, next) => {
     if (isHandler) watch.start()
+    lastKoaSteps.set(watch, step)
+    watch.isInCheck = () => !isHandler && precedesHandler(ctx, proxy)
     if (precedesHandler !== koaPrecedesRoute) enteredKoaRoutes.add(watch)
     let hasCaught = false
     const rethrow = error => {
@@ -5805,8 +5910,9 @@ function enterLayer(layer, req, watch, next) {
   const isOfNest = isNestFunction(layer.handle)
   watchLayers(layer.handle, watch)
   if (!isOfNest && steps.includes(layer) && !isBeforeHandler) watch.start()
+  const precedesHandler = () => isOfNest || isBeforeHandler || precedesRoute(routerOf(req), layer, req)
+  watch.isInCheck = precedesHandler
   return error => {
-    const precedesHandler = () => isOfNest || isBeforeHandler || precedesRoute(routerOf(req), layer, req)
     if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
     return next(error)
   }
@@ -5886,6 +5992,7 @@ function watchFastify({ request, reply }, watch) {
   if (!route || !isError) watch.miss('Fastify')
   watchNestStatus(reply, watch)
   watch.response = reply
+  watch.isInCheck = () => Boolean(route)
   const { send } = reply
   let isSending = false
   reply.send = payload => {
@@ -5923,7 +6030,7 @@ const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
   Hono: 'call client.once in the handler instead',
-  Koa: 'add the middleware to Koa, and give a mounted application a router',
+  Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12 with Node.js 20.19 or later',
 }
 
@@ -5937,6 +6044,9 @@ const senders = {
 /** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
 class Watch {
   hasStarted = false // The route's handler has been called.
+  #isHandlerCalled = false // Unlike hasStarted, it is not set when a middleware of Koa continues after next.
+  /** @type {() => boolean} reports whether the function that was entered last is certainly not the route's handler */
+  isInCheck = () => false
   mayFree = true // A status such as 429 means that nothing happened.
   #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
@@ -5990,6 +6100,12 @@ class Watch {
     return this.#errors.size > 0
   }
 
+  /** @returns {boolean} whether the handler may have made the response itself, rather than a check or an error */
+  get mayHaveResponded() {
+    if (this.hasFailed) return this.hasStarted && this.#report === undefined
+    return this.#isHandlerCalled || !this.isInCheck()
+  }
+
   /**
    * Notes that a framework can handle an error of this request unseen.
    * @param {keyof hookAdvice} framework
@@ -6009,7 +6125,7 @@ class Watch {
       const isReported = () => res.hasHeader('onced-outcome') ||
         headerEntries(rest.find(argument => typeof argument === 'object')).some(([name]) => /^onced-outcome$/i.test(name))
       const frees = outcomeOf(Number(status)) === 'not-executed' || this.#opensGuard(status) && status !== 402
-      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, callersOf(check))
+      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, Number(status), callersOf(check))
       if (framework) this.miss(framework)
       return writeHead.call(res, status, ...rest)
     }
@@ -6022,7 +6138,7 @@ class Watch {
 
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
-    this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.hasStarted = this.#isHandlerCalled = this.#mayStore = this.#mayConflict = true
     this.#surprises = []
     this.refusal = undefined
     this.#threwInner = false
@@ -6085,6 +6201,7 @@ class Watch {
     const outcome = outcomeOf(status, report)
     const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
     if (report === undefined && frees && this.frame?.lastError) return 'unknown'
+    if (report === undefined && frees && this.frame?.mayPassOn(status) && this.mayHaveResponded) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
@@ -6109,12 +6226,14 @@ const isBehindMiddie = ({ framework, res }) => framework === 'express' && Boolea
 /**
  * Returns the name of the framework that sends a response if its errors are not watched.
  * @param {any} call the result of adapt
+ * @param {number} status
  * @param {{ file: string }[]} callers
  * @returns {string | undefined}
  */
-function unwatchedFramework(call, callers) {
+function unwatchedFramework(call, status, callers) {
   const { framework, request } = call
   if (framework === 'koa' && request.mountPath && !request._matchedRoute) return 'Koa' // koa-mount hides its functions.
+  if (status !== 401 && call.mayBeComposed?.()) return 'Koa' // A forged webhook must not block the key of the real one.
   const watched = call.fastify || isBehindMiddie(call) ? 'fastify' : framework
   return Object.keys(senders).find(name => name.toLowerCase() !== watched && callers.some(({ file }) => senders[name].test(file)))
 }
@@ -6244,6 +6363,11 @@ class HeldResponse {
   get outcome() {
     const isTruncated = this.#ended && this.#size < this.#announced && ![204, 304].includes(this.status)
     return isTruncated || this.isBrokenOff ? 'unknown' : this.watch.outcome(this.status, this.#headers['onced-outcome'])
+  }
+
+  /** @returns {boolean} whether only the status says that nothing has happened, although the handler may have run */
+  get mayHideEffect() {
+    return this.outcome === 'not-executed' && this.#headers['onced-outcome'] === undefined && this.watch.mayHaveResponded
   }
 
   /** @returns {boolean} whether the response is an event stream that may lack its last events */
@@ -6812,7 +6936,7 @@ function pathOfLayer({ rawPath, slash, regexp, keys }) {
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string }} Match */
+/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -6845,14 +6969,47 @@ function readRules({ labels, oncePer, oneAtATime, pays, routes = {}, scope }) {
 }
 
 /**
- * Returns the first rule that applies to a call. If none has the whole path, it can lack a prefix of the router.
+ * Returns the rule that applies to a call: that of its route, or else the middleware's own.
  * @param {any} call the result of adapt
  * @param {Rule[]} rules
+ * @param {boolean} hasKey
  * @returns {Match | undefined}
  */
-function matchRule(call, rules) {
+function matchRule(call, rules, hasKey) {
   const listed = rules.filter(rule => rule.method === call.req.method)
-  const [paths, maxDepth] = listed.length > 0 ? [pathsOf(call), mountDepth(call)] : [[], 0]
+  const paths = listed.length > 0 ? pathsOf(call) : []
+  const match = matchRoute(call, listed, paths) ?? (hasKey ? matchVariant(call, listed, paths) : undefined)
+  const rule = rules.find(({ template }) => !template)
+  return match ?? (rule && { rule })
+}
+
+/**
+ * Matches the paths without the suffix of a format, and then each call that a client such as tRPC's has joined with commas.
+ * @type {typeof matchRoute}
+ */
+function matchVariant(call, listed, paths) {
+  const bare = paths.map(path => path.replace(/(\.|%2e)(json|xml)\/*$/i, ''))
+  const parts = paths.flatMap(path => {
+    const segments = segmentsOf(path)
+    const names = segments.pop()?.split(/,|%2c/i) ?? []
+    return names.length > 1 ? names.map(name => [...segments, name].join('/')) : []
+  })
+  const match = matchRoute(call, listed, bare.filter(path => !paths.includes(path)))
+  if (match) return match
+  const joined = matchRoute(call, listed.filter(rule => rule.isGuarded), [...new Set(parts)])
+  return joined && { ...joined, isJoined: true }
+}
+
+/**
+ * Returns the first route that matches one of the paths. If none has the whole path, it can lack a prefix of the router.
+ * @param {any} call the result of adapt
+ * @param {Rule[]} listed
+ * @param {string[]} paths
+ * @returns {Match | undefined}
+ */
+function matchRoute(call, listed, paths) {
+  if (paths.length === 0) return undefined
+  const maxDepth = mountDepth(call)
   for (let depth = 0; depth <= maxDepth; depth++) {
     for (const rule of listed) {
       const template = /** @type {string} */ (rule.template)
@@ -6864,8 +7021,7 @@ function matchRule(call, rules) {
       }
     }
   }
-  const rule = rules.find(({ template }) => !template)
-  return rule && { rule }
+  return undefined
 }
 
 /**
@@ -7004,6 +7160,9 @@ function warnOfRule({ warnings }, log, mistake) {
  */
 async function identify(call, settings) {
   const { req, req: { method } } = call
+  if (call.match?.isJoined) {
+    throw new OncedError('invalid_request', 'the path is ambiguous, because it joins a protected call with others; send that call alone')
+  }
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
   const findAccount = () => settings.account && settings.account(call.request)
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
@@ -7014,7 +7173,7 @@ async function identify(call, settings) {
   if (mayPass) account = requireAccount(await findAccount(), settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
   const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
-  if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
+  if (noOrder && (settings.mode !== 'protect' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -7053,7 +7212,7 @@ function recordedRoute(call) {
  * @returns {string | undefined} undefined if all callers share their keys
  */
 function requireAccount(value, settings) {
-  const account = settings.account && accountOf(value)
+  const account = settings.account && customerOf(value)
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   return account
 }
@@ -7083,6 +7242,53 @@ const sortMembers = (_, value) => {
   return isObject ? Object.fromEntries(Object.entries(value).sort(byName)) : value
 }
 
+// ---- koa-prefix.cjs -------------------------------------------------------------------------------------------------
+//
+// Keeps @koa/router from skipping the middleware.
+//
+// Its routes ignore case, but the layers of router.use do not. With the prefix /api, a request for /API/charge reaches the
+// handler without passing onced or the authentication. That can be the first request, and a function can hide the
+// middleware from its router, so this module corrects the class of the layers before any request arrives.
+
+/** @type {Set<string>} */
+const koaImporters = new Set()
+
+/**
+ * Corrects the routers that the program and the file that has created a middleware would import.
+ * @param {string} [creator] a path, or the URL of an ES module
+ */
+function correctKoaRouters(creator = '') {
+  if (koaImporters.has(creator)) return
+  koaImporters.add(creator)
+  const extensions = creator.startsWith('file:') ? ['.js', '.mjs'] : ['.js']
+  for (const file of [creator, resolvePath(process.argv[1] ?? 'index.js')]) {
+    for (const name of ['@koa/router', 'koa-router']) {
+      try {
+        const load = createRequire(file)
+        for (const extension of extensions) {
+          const loaded = load(load.resolve(name).replace(/\.js$/, extension))
+          correctKoaLayers(new (loaded.default ?? loaded)().use(() => {}))
+        }
+      } catch {
+        // The package is missing, or a bundle hides it. A request that reaches the middleware then shows its router.
+      }
+    }
+  }
+}
+
+/** @param {any} router any router of the class */
+function correctKoaLayers(router) {
+  const layer = router?.stack?.[0] && Object.getPrototypeOf(router.stack[0])
+  if (typeof layer?.match !== 'function' || !isFirstVisit(layer)) return
+  const { match } = layer
+  /** @type {(this: any, path: string) => boolean} */
+  layer.match = function (path) {
+    if (match.call(this, path)) return true
+    const isPrefix = this.methods.length === 0 && this.opts.pathAsRegExp && typeof this.path === 'string'
+    return Boolean(isPrefix) && !this.opts.sensitive && new RegExp(`^${this.path}`, 'i').test(path)
+  }
+}
+
 // ---- no-order.cjs ---------------------------------------------------------------------------------------------------
 //
 // Requests without a valid order, which their first attempt may have removed from the session.
@@ -7102,9 +7308,7 @@ async function findWithoutOrder({ client, id, options }, wait) {
     if (record.state === 'expired') throw new OncedError('key_expired', 'the key was already used, and its response is no longer kept')
     const isSame = record.fingerprint === id.fingerprint ? !hasOtherTag(id, record.owner) : record.owner?.endsWith(id.tag)
     if (!isSame) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
-    if (record.order_status === 'paid') { // Its response is a placeholder.
-      throw new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
-    }
+    if (record.order_status === 'paid') throw alreadyPaid() // Its response is a placeholder.
     if (record.state === 'completed') return record
     if (record.state !== 'in_progress') throw Object.assign(outcomeUnknown(false), { status: 409 })
     if (performance.now() >= deadline) throw new OncedError('request_in_progress', 'the first request with this key is still running', { retry_after: 1 })
@@ -7194,6 +7398,7 @@ class Tally {
 //
 // With mode: 'observe', every request reaches its handler, and every response its client, as without the middleware.
 // Steps 2 and 4 run beside the handler. The results are counted, and reported to the cluster.
+// The mode 'emergency' is the same, except that it first refuses a payment whose order may be paid.
 
 const maxObserveDelay = 250 // before the handler
 const maxStalled = 100 // reserves that are in flight while the cluster is slow
@@ -7234,14 +7439,24 @@ class Observer {
    */
   async observe(call) {
     const { client, settings, tally } = this
-    if (observations.has(call.req)) return call.next() // The middleware is used twice.
+    const mayRefuse = settings.mode === 'emergency' && call.match?.rule.pays
+    const isObserved = observations.has(call.req) // The middleware is used twice.
+    if (isObserved && !mayRefuse) return call.next()
     const route = routeName(call)
     tally.reportAtClose(serverOf(call))
-    const id = await identify(call, settings).catch(error => {
+    let id, pays
+    try {
+      id = await identify(call, settings)
+      if (mayRefuse) pays = await id.payment.admit(settings.timeout)
+    } catch (error) {
+      if (mayRefuse) {
+        tally.add(route, isGuardRefusal(error) ? 'guarded' : 'refused')
+        return answer(call, refusal(error, call.req, settings.log))
+      }
       if (!(error instanceof OncedError)) settings.log.error('onced: an observed request is not recorded:', error)
-      return false
-    })
-    if (id === undefined || id && isProtected(call.req, id, settings.scope)) return call.next()
+      id = false
+    }
+    if (isObserved || id === undefined || id && isProtected(call.req, id, settings.scope)) return call.next()
     if (!id || shutdown.isStopping() || this.isStalled && this.reserving >= maxStalled) {
       tally.add(route, id ? 'unrecorded' : 'refused')
       return call.next()
@@ -7249,7 +7464,7 @@ class Observer {
     const observation = new Observation(this, new Operation(client, settings, id), route)
     observations.set(call.req, observation)
     delayClose(serverOf(call), observation.operation)
-    return observation.run(call)
+    return observation.run(call, pays)
   }
 }
 
@@ -7272,12 +7487,13 @@ class Observation {
 
   /**
    * @param {object} call the result of adapt
+   * @param {object} [pays] the result of Payment.admit, if the order has been looked up
    * @returns {Promise<unknown>}
    */
-  async run(call) {
+  async run(call, pays) {
     const { observer, observer: { settings } } = this
     const { payment } = this.operation.id
-    if (payment) this.#pays = await payment.observe() // A later lookup could find the handler's own payment.
+    if (payment) this.#pays = pays ?? await payment.observe() // A later lookup could find the handler's own payment.
     const counted = this.#count()
     if (!observer.isStalled && !await within(maxObserveDelay, counted)) observer.isStalled = true
     if (this.#isOver) return call.next()
@@ -7826,12 +8042,13 @@ function setUp(options) {
   settings.rules = readRules(settings)
   if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
   checkOptions(settings)
+  if (settings.account === 'shared') settings.account = undefined
   const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
   const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
   const log = settings.log = options?.log ?? client.log
   /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
   const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
-  settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
+  settings.lookup = find && settings.mode === 'protect' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
   const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
   settings.warnings = new Warnings(client, log)
   const close = async () => {
@@ -7843,7 +8060,7 @@ function setUp(options) {
 }
 
 /** @param {any} settings */
-function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
+function checkOptions({ account, client, nodes, token, clusterId, lookup, lookupName }) {
   const [, flaw] = [
     [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
     [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
@@ -7851,6 +8068,9 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
     [lookupName !== undefined && !lookup, 'lookupName requires lookup'],
     [lookup && lookupName === undefined, 'lookup requires lookupName, a name that all instances of this service share ' +
       "and that nothing else in the cluster uses, such as 'shop/charge'"],
+    [!account, "account is required. Set it to a function that returns the customer's ID, as in req => req.user?.id, or to " +
+      "'shared' if all callers may get each other's responses. 'shared' still finds the keys that were stored without " +
+      'this option. A function hides them, so switch to one only while no client is retrying'],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
 }
@@ -7865,7 +8085,8 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
 function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
-  if (rule?.isGuarded && mode !== 'observe' && !isApplied) {
+  const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
+  if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
     return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
       `move ${option} to the option routes of the earlier one, or leave this route out of it`)
@@ -7884,13 +8105,12 @@ function checkNesting(outer, inner, rule) {
 function onced(options) {
   const { settings, client, close } = setUp(options)
   const { log } = settings
-  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const observer = settings.mode !== 'protect' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
-  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
-  if (settings.account === 'shared') settings.account = undefined
+  correctKoaRouters(creator)
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
@@ -7902,7 +8122,8 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
-    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
+    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
+    if (call.framework === 'koa') correctKoaLayers(request.router)
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
@@ -7910,7 +8131,6 @@ function onced(options) {
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
     if (applies) [call.req, call.res].forEach(expectNewProperties)
-    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
@@ -7939,26 +8159,11 @@ async function passInner(call, settings) {
  */
 function appliesTo(call, settings) {
   if (isSafe(call.req)) return false
-  return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
+  return Boolean(settings.key) || expectsKey(call, settings)
 }
 
-const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
-
-/**
- * Logs a warning if a request has credentials. Reports whether it has.
- * @param {http.IncomingMessage} req
- * @param {{ warn(message: string): void }} log
- * @returns {boolean}
- */
-function warnOfSharedKeys(req, log) {
-  const name = Object.keys(req.headers).find(name => credentials.test(name))
-  if (!name) return false
-  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
-    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
-    'when no client retries: earlier keys are not found afterward. ' +
-    "If callers share their keys on purpose, set account: 'shared'.")
-  return true
-}
+/** @type {typeof appliesTo} reports whether a request needs a key, or has one in its header */
+const expectsKey = (call, settings) => needsKey(call, settings) || headerLines(call.req, 'idempotency-key').length > 0
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
 function refuseSecondPays(call, log) {
@@ -8047,7 +8252,8 @@ async function finish(call, held, operation, settings) {
   const outcome = postponed ? 'not-executed' : held.outcome
   const advice = held.watch.hidesError(status) ? ' after an error; if nothing has happened, set Onced-Outcome: declined' : ''
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}${advice}`
-  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
+  const verified = settings.lookup && held.mayHideEffect && await settings.lookup.verifyRelease(operation)
+  const result = await within(callTimeout, operation.record(verified || { outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {
     held.replace(problem(stop.problem, call.req, markers(false)))
@@ -8058,7 +8264,7 @@ async function finish(call, held, operation, settings) {
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
     held.replace(problem(outcomeUnknown(operation.canChange(result)), call.req, markers(false)))
   } else {
-    held.send(markers(false, result?.expires_at))
+    held.send(markers(false, verified ? undefined : result?.expires_at))
   }
   const sending = held.sent()
   if (sending) await within(settings.timeout, sending) // A client that does not read must not prevent a shutdown.
@@ -8068,4 +8274,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.965feaf94582dbb4')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.1aa27282b458fb6a')] ??= module.exports

@@ -192,6 +192,7 @@ export interface NamedOperationOptions<Input, Result>
   /**
    * Whether this process takes resumes in the background. Set it to `false` if the process can be frozen between requests.
    * By default, it takes them, unless it is `next build` or the primary of `node:cluster`, and has not called the operation.
+   * On a serverless platform, the option is required.
    */
   resumes?: boolean
   labels?: (input: Input) => Labels | null | undefined | Promise<Labels | null | undefined>
@@ -258,12 +259,11 @@ export interface MiddlewareOptions<Request = any>
    */
   lookupName?: string
   /**
-   * Returns the account that a request belongs to, from your authentication. Accounts do not share keys. Without this
-   * function, all clients share one account: a client that knows the key of another one, and sends the same request,
-   * gets its response. The token needs the role `gateway`. If the function returns nothing, the request gets a 401.
-   * `"shared"` says that all clients share their keys on purpose. Otherwise, a request with credentials logs a warning.
+   * Returns the account that a request belongs to, from your authentication. Accounts do not share keys. The token needs
+   * the role `gateway`. If the function returns nothing, the request gets a 401. With `"shared"`, a client that knows the
+   * key of another one, and sends the same request, gets its response.
    */
-  account?: 'shared' | ((request: Request) => Account | null | undefined | Promise<Account | null | undefined>)
+  account: 'shared' | ((request: Request) => Account | null | undefined | Promise<Account | null | undefined>)
   /**
    * Returns the ID of a request's operation, such as a form field or the ID of a webhook's event. It replaces the header
    * `Idempotency-Key`. If no body parser has run, the request's `body` is its JSON, the text fields of its form, or a
@@ -273,9 +273,10 @@ export interface MiddlewareOptions<Request = any>
   key?: (request: Request) => KeyID | null | undefined | Promise<KeyID | null | undefined>
   /**
    * With `"observe"`, every request passes as it would without the middleware, even if the cluster is down. The first
-   * one with each key is recorded, and the cluster counts the duplicates. Default: `"protect"`.
+   * one with each key is recorded, and the cluster counts the duplicates. `"emergency"` is the same, except that a request
+   * with `pays` runs only if the lookup of its order says `"unpaid"` or `"failed"`. Default: `"protect"`.
    */
-  mode?: 'protect' | 'observe'
+  mode?: 'protect' | 'observe' | 'emergency'
   /** Whether POST and PATCH requests without a key run, without protection. Default: `false`. */
   optional?: boolean
   /**
@@ -306,7 +307,7 @@ export type Middleware = (request: any, response: any, next?: any) => any
  * Without the header, an error that the handler throws never frees the key. It is stored if it becomes a result, such as 402 or
  * 404, unless it is from a call that may have had an effect. Otherwise, the outcome is unknown.
  */
-export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware & {
+export function onced<Request = any>(options: MiddlewareOptions<Request>): Middleware & {
   /** Stops the background lookups, and closes the client unless it is the option `client`. */
   close(): Promise<void>
 }
@@ -429,11 +430,14 @@ export class Client {
    *
    * A standard `Response` is stored with its status, its headers, and up to 512 KiB of body. If the body is larger or was
    * read before, or if the `Response` is inside another value, reading the body fails with `response_not_kept`.
+   * Only the first call gets its `Set-Cookie`. A failure such as a 5xx or a 429 is returned but not stored, and the outcome
+   * is unknown. With your own header `Onced-Outcome: not-executed`, the key is released instead.
    */
   once<Result>(
     key: string,
     fn: (reservation: OperationReservation) => Result | Promise<Result>,
     options?: OperationOptions & RecoveryOptions<Result> & LabelOptions & DeclineOptions<Result> & {
+      /** An empty value is refused with `unauthenticated`. Omit the option if the work belongs to no account. */
       account?: Account
       pays?: Pays
       /** The longest time that `fn` can take. Its signal is then aborted, but the call waits for it. Default: none. */

@@ -1,7 +1,7 @@
 // Step 1 of a protected request: determines what it is about.
 'use strict'
 
-const { accountOf } = require('./api.cjs')
+const { customerOf } = require('./api.cjs')
 const { isProtected, needsKey } = require('./call.cjs')
 const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
@@ -19,6 +19,9 @@ const { templateOf } = require('./templates.cjs')
  */
 async function identify(call, settings) {
   const { req, req: { method } } = call
+  if (call.match?.isJoined) {
+    throw new OncedError('invalid_request', 'the path is ambiguous, because it joins a protected call with others; send that call alone')
+  }
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
   const findAccount = () => settings.account && settings.account(call.request)
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
@@ -29,7 +32,7 @@ async function identify(call, settings) {
   if (mayPass) account = requireAccount(await findAccount(), settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
   const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
-  if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
+  if (noOrder && (settings.mode !== 'protect' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -68,7 +71,7 @@ function recordedRoute(call) {
  * @returns {string | undefined} undefined if all callers share their keys
  */
 function requireAccount(value, settings) {
-  const account = settings.account && accountOf(value)
+  const account = settings.account && customerOf(value)
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   return account
 }

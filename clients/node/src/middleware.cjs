@@ -7,6 +7,7 @@ const { OncedError, outcomeUnknown } = require('./errors.cjs')
 const { checkGetRoutes } = require('./get-routes.cjs')
 const { HeldResponse } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
+const { correctKoaLayers, correctKoaRouters } = require('./koa-prefix.cjs')
 const { callTimeout, within } = require('./limits.cjs')
 const { frames } = require('./nesting.cjs')
 const { findWithoutOrder } = require('./no-order.cjs')
@@ -26,13 +27,12 @@ const { UnmatchedCheck } = require('./unmatched.cjs')
 function onced(options) {
   const { settings, client, close } = setUp(options)
   const { log } = settings
-  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const observer = settings.mode !== 'protect' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   const patterns = new PatternCheck(settings.rules, settings.warnings)
   const checkGetRoute = checkGetRoutes(settings.rules, log)
   const creator = callersOf(onced)[0]?.file
-  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
-  if (settings.account === 'shared') settings.account = undefined
+  correctKoaRouters(creator)
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
@@ -44,7 +44,8 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
-    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
+    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
+    if (call.framework === 'koa') correctKoaLayers(request.router)
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
@@ -52,7 +53,6 @@ function onced(options) {
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
     if (applies) [call.req, call.res].forEach(expectNewProperties)
-    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
@@ -81,26 +81,11 @@ async function passInner(call, settings) {
  */
 function appliesTo(call, settings) {
   if (isSafe(call.req)) return false
-  return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
+  return Boolean(settings.key) || expectsKey(call, settings)
 }
 
-const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
-
-/**
- * Logs a warning if a request has credentials. Reports whether it has.
- * @param {http.IncomingMessage} req
- * @param {{ warn(message: string): void }} log
- * @returns {boolean}
- */
-function warnOfSharedKeys(req, log) {
-  const name = Object.keys(req.headers).find(name => credentials.test(name))
-  if (!name) return false
-  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
-    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
-    'when no client retries: earlier keys are not found afterward. ' +
-    "If callers share their keys on purpose, set account: 'shared'.")
-  return true
-}
+/** @type {typeof appliesTo} reports whether a request needs a key, or has one in its header */
+const expectsKey = (call, settings) => needsKey(call, settings) || headerLines(call.req, 'idempotency-key').length > 0
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
 function refuseSecondPays(call, log) {
@@ -189,7 +174,8 @@ async function finish(call, held, operation, settings) {
   const outcome = postponed ? 'not-executed' : held.outcome
   const advice = held.watch.hidesError(status) ? ' after an error; if nothing has happened, set Onced-Outcome: declined' : ''
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}${advice}`
-  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
+  const verified = settings.lookup && held.mayHideEffect && await settings.lookup.verifyRelease(operation)
+  const result = await within(callTimeout, operation.record(verified || { outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {
     held.replace(problem(stop.problem, call.req, markers(false)))
@@ -200,7 +186,7 @@ async function finish(call, held, operation, settings) {
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
     held.replace(problem(outcomeUnknown(operation.canChange(result)), call.req, markers(false)))
   } else {
-    held.send(markers(false, result?.expires_at))
+    held.send(markers(false, verified ? undefined : result?.expires_at))
   }
   const sending = held.sent()
   if (sending) await within(settings.timeout, sending) // A client that does not read must not prevent a shutdown.

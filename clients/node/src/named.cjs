@@ -1,12 +1,12 @@
 // Client.operation: checks the options and the calls of a named operation, and starts its attempts.
 'use strict'
 
-const { accountOf } = require('./api.cjs')
+const { customerOf } = require('./api.cjs')
 const { Attempt, logCall } = require('./attempt.cjs')
 const { joinShutdown, registerResumes, servingFor } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
-const { warnIfServerless } = require('./hosting.cjs')
+const { refuseIfServerless } = require('./hosting.cjs')
 const { encodeInput } = require('./input.cjs')
 const { noteError } = require('./nesting.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
@@ -47,8 +47,8 @@ function callerOf(options) {
   if (!isPlainObject(options) || Object.keys(options).some(name => name !== 'account')) {
     throw new TypeError('onced: the third argument of a named operation must be { account }, without other options')
   }
-  const account = accountOf(options.account)
-  if (account && !/^(\s*|undefined|null)$/.test(account)) return account
+  const account = customerOf(options.account)
+  if (account) return account
   throw new OncedError('unauthenticated', 'the request does not belong to an account')
 }
 
@@ -64,6 +64,7 @@ function registerOperation(client, name, fn, options) {
   checkName('the name of an operation', name)
   checkFunction('operation', fn)
   const { pays, within, labels, oncePer, oneAtATime, resumes, ...settings } = { ...readNamedOptions(options), name }
+  if (resumes === undefined) refuseIfServerless()
 
   /**
    * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
@@ -109,7 +110,6 @@ function registerOperation(client, name, fn, options) {
 
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
-  if (resumes === undefined) warnIfServerless(client.log)
   /** @type {typeof call} */
   const callLatest = (...args) => noteError(() => (servingFor(registration).call ?? call)(...args))
   return Object.assign(callLatest, { close: registration.close })

@@ -8,10 +8,10 @@
 'use strict'
 
 const { createHash } = require('node:crypto')
-const { addBounded } = require('./binding.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
-const { within } = require('./limits.cjs')
+const { checkResponse } = require('./failures.cjs')
+const { addBounded, lookupTime, within } = require('./limits.cjs')
 const { Lookup, foundStep } = require('./lookups.cjs')
 const { noteError } = require('./nesting.cjs')
 const { Operation } = require('./operation.cjs')
@@ -85,7 +85,7 @@ class Step extends Operation {
     const { id: { key, account }, settings: { lookup, timeout } } = this
     if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
     const { attempt, request } = await this.client.get(key, this.options)
-    const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
+    const limit = lookupTime(Number(timeout))
     const { answer, found } = await new Lookup(lookup.find, { log: lookup.log }).ask({ key, account, request, attempt, within: `${limit}ms` })
     if (answer.response) return asStored(found, answer.response)
     throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
@@ -97,8 +97,9 @@ class Step extends Operation {
     const result = await super.record(ending) // It omits a body that the node refuses.
     const { onLapse, lookup, log = this.client.log } = this.settings
     if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
-      if (!loggedLosses.has(log)) loggedLosses.set(log, new Set())
-      addBounded(loggedLosses.get(log), this.name)
+      const names = loggedLosses.get(log) ?? new Set()
+      loggedLosses.set(log, names)
+      addBounded(names, this.name)
       log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
         `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
     }
@@ -246,7 +247,7 @@ class SteppedOperation extends Operation {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
         this.#hasStarted = true
         try {
-          return await step.frame.run(() => fn({ key, attempt, token, signal }), canChange)
+          return checkResponse(await step.frame.run(() => fn({ key, attempt, token, signal }), canChange), step.frame)
         } catch (error) {
           hasThrown = true
           if (error instanceof NotExecuted) await this.beforeRelease(step)

@@ -96,6 +96,7 @@ export interface PaymentField {
 
 /** What an operation is about. */
 export interface Identity {
+  request?: string
   subject?: Subject
   payment?: import('./payment.cjs').Payment
   /** Why the order is invalid. The key must not be reserved then. */
@@ -119,7 +120,7 @@ export interface Settings {
   timeLimit?: number
   onLapse?: 'hold' | 'retry'
   steps?: boolean
-  mode?: 'protect' | 'observe'
+  mode?: 'protect' | 'observe' | 'emergency'
   declined?: (result: unknown) => unknown
   lookup?: import('./lookups.cjs').Lookup
   onUnknown?: (event: UnknownEvent) => unknown

@@ -24,7 +24,7 @@ const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
   Hono: 'call client.once in the handler instead',
-  Koa: 'add the middleware to Koa, and give a mounted application a router',
+  Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12 with Node.js 20.19 or later',
 }
 
@@ -38,6 +38,9 @@ const senders = {
 /** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
 class Watch {
   hasStarted = false // The route's handler has been called.
+  #isHandlerCalled = false // Unlike hasStarted, it is not set when a middleware of Koa continues after next.
+  /** @type {() => boolean} reports whether the function that was entered last is certainly not the route's handler */
+  isInCheck = () => false
   mayFree = true // A status such as 429 means that nothing happened.
   #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
@@ -91,6 +94,12 @@ class Watch {
     return this.#errors.size > 0
   }
 
+  /** @returns {boolean} whether the handler may have made the response itself, rather than a check or an error */
+  get mayHaveResponded() {
+    if (this.hasFailed) return this.hasStarted && this.#report === undefined
+    return this.#isHandlerCalled || !this.isInCheck()
+  }
+
   /**
    * Notes that a framework can handle an error of this request unseen.
    * @param {keyof hookAdvice} framework
@@ -110,7 +119,7 @@ class Watch {
       const isReported = () => res.hasHeader('onced-outcome') ||
         headerEntries(rest.find(argument => typeof argument === 'object')).some(([name]) => /^onced-outcome$/i.test(name))
       const frees = outcomeOf(Number(status)) === 'not-executed' || this.#opensGuard(status) && status !== 402
-      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, callersOf(check))
+      const framework = frees && !this.hasFailed && !isReported() && unwatchedFramework(call, Number(status), callersOf(check))
       if (framework) this.miss(framework)
       return writeHead.call(res, status, ...rest)
     }
@@ -123,7 +132,7 @@ class Watch {
 
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
-    this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.hasStarted = this.#isHandlerCalled = this.#mayStore = this.#mayConflict = true
     this.#surprises = []
     this.refusal = undefined
     this.#threwInner = false
@@ -186,6 +195,7 @@ class Watch {
     const outcome = outcomeOf(status, report)
     const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
     if (report === undefined && frees && this.frame?.lastError) return 'unknown'
+    if (report === undefined && frees && this.frame?.mayPassOn(status) && this.mayHaveResponded) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
@@ -210,12 +220,14 @@ const isBehindMiddie = ({ framework, res }) => framework === 'express' && Boolea
 /**
  * Returns the name of the framework that sends a response if its errors are not watched.
  * @param {any} call the result of adapt
+ * @param {number} status
  * @param {{ file: string }[]} callers
  * @returns {string | undefined}
  */
-function unwatchedFramework(call, callers) {
+function unwatchedFramework(call, status, callers) {
   const { framework, request } = call
   if (framework === 'koa' && request.mountPath && !request._matchedRoute) return 'Koa' // koa-mount hides its functions.
+  if (status !== 401 && call.mayBeComposed?.()) return 'Koa' // A forged webhook must not block the key of the real one.
   const watched = call.fastify || isBehindMiddie(call) ? 'fastify' : framework
   return Object.keys(senders).find(name => name.toLowerCase() !== watched && callers.some(({ file }) => senders[name].test(file)))
 }

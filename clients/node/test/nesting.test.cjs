@@ -29,6 +29,7 @@ const innerCalls = {
   'once': () => declined(),
   'constant': () => other.once(randomUUID(), () => { throw constant }),
   'lost context': AsyncResource.bind(() => declined()),
+  'constant, lost context': AsyncResource.bind(() => other.once(randomUUID(), () => { throw constant })),
   'steps': () => other.once(randomUUID(), ({ step }) => step('a', decline), { steps: true }),
   'pays': () => declined({ timeout, pays: { order: randomUUID(), lookup: () => 'unpaid' } }),
   'named': () => named(randomUUID(), {}, ann),
@@ -79,9 +80,10 @@ test('calls that overlap can share an error', async () => {
     throw constant
   })
   await started
-  await assert.rejects(innerCalls.constant(), error => error === constant)
+  const isLikeConstant = error => error instanceof NotExecuted && error.message === 'closed'
+  await assert.rejects(innerCalls.constant(), isLikeConstant)
   proceed.resolve()
-  await assert.rejects(slow, error => error === constant)
+  await assert.rejects(slow, isLikeConstant)
   assert.equal(await readState(other, 'slow'), 'key_not_found')
 })
 
@@ -103,7 +105,7 @@ for (const { name, start } of frameworks) {
       if (error instanceof NotExecuted) setHeader('Onced-Outcome', 'not-executed')
       return 400
     }
-    const { url } = await start(t, { protect: onced({ client, log }), handler, onError })
+    const { url } = await start(t, { protect: onced({ account: 'shared', client, log }), handler, onError })
     for (inner of Object.values(innerCalls)) await checkUnknown(client, url, randomUUID())
   })
 }
@@ -111,13 +113,13 @@ for (const { name, start } of frameworks) {
 test('an error handler before the middleware does not release the key for an inner guard', withPackages, async t => {
   const client = newClient()
   const app = newKoa().use((ctx, next) => next().catch(error => { ctx.body = errorResponse(error) }))
-  const { url } = await listen(app.use(onced({ client, log })).use(paid).callback(), t)
+  const { url } = await listen(app.use(onced({ account: 'shared', client, log })).use(paid).callback(), t)
   await checkUnknown(client, url, 'k')
 })
 
 test('a handler does not pass on an inner refusal', async t => {
   const client = newClient()
-  const protect = onced({ client, log })
+  const protect = onced({ account: 'shared', client, log })
   const cases = [[paid, errorResponse], ...Object.values(refusals).map(inner => [inner, error => error])]
   for (const [inner, convert] of cases) {
     const { url } = await listen((req, res) => protect(req, res, async () => {
@@ -130,7 +132,7 @@ test('a handler does not pass on an inner refusal', async t => {
 
 async function respondOnce(t, handler, options) {
   const client = newClient()
-  const protect = onced({ client, log, labels: () => ({ order: '7' }), oncePer: { label: 'order', name: 'pay' }, ...options })
+  const protect = onced({ account: 'shared', client, log, labels: () => ({ order: '7' }), oncePer: { label: 'order', name: 'pay' }, ...options })
   const { url } = await listen((req, res) => protect(req, res, () => handler(res, client)), t)
   const { status } = await send(url, charge('k'))
   return [status, await readState(client, 'k')]
@@ -142,6 +144,14 @@ test('a response after an inner error is no decline, except for 402', async t =>
     for (const status of [400, 409, 429]) assert.deepEqual(await respond(status), [504, 'unknown'])
     for (const status of [201, 402]) assert.deepEqual(await respond(status), [status, 'completed'])
   }
+})
+
+test('a handler does not pass on the status of a call that has lost its context', async t => {
+  for (const inner of [paid, refusals.conflict]) {
+    const queued = AsyncResource.bind(inner)
+    assert.deepEqual(await respondOnce(t, res => queued().catch(({ status }) => res.writeHead(status).end())), [504, 'unknown'])
+  }
+  assert.deepEqual(await respondOnce(t, res => res.writeHead(409).end()), [409, 'completed'])
 })
 
 test('errorResponse leaves the outcome to the handler', async t => {

@@ -24,7 +24,7 @@ after(async () => {
 })
 
 const silent = { warn() {}, error() {} }
-const protect = options => onced({ nodes: node.url, log: silent, ...options })
+const protect = options => onced({ account: 'shared', nodes: node.url, log: silent, ...options })
 const observe = options => protect({ mode: 'observe', ...options })
 
 async function awaitState(key, state) {
@@ -32,23 +32,8 @@ async function awaitState(key, state) {
 }
 
 test('mistyped options are refused', () => {
-  assert.throws(() => onced({ mode: 'obsrve' }), /expected "protect" or "observe"/)
+  assert.throws(() => onced({ account: 'shared', mode: 'obsrve' }), /expected "protect", "observe", or "emergency"/)
   assert.throws(() => onced({ account: 'alice' }), /expected a function of the request, or "shared"/)
-})
-
-test('account: "shared" keeps the records, and logs no warning', async t => {
-  const key = randomUUID()
-  const warnings = []
-  let runs = 0
-  for (const account of [undefined, 'shared']) {
-    const middleware = protect({ account, log: { ...silent, warn: message => warnings.push(message) } })
-    const { url } = await listen((req, res) => middleware(req, res, () => res.end(String(++runs))), t)
-    for (const name of ['X-API-Key', 'Cookie']) await send(url, charge(key, '{}', { [name]: 'secret' }))
-  }
-  assert.equal(runs, 1)
-  assert.equal(warnings.length, 1)
-  assert.match(warnings[0], /x-api-key.*account: 'shared'/)
-  assert.doesNotMatch(warnings[0], /secret/)
 })
 
 test('observed requests pass as without the middleware', { timeout: 60_000 }, async t => {
