@@ -40,6 +40,9 @@ var corrected = []string{
 	"POST /v1/batch 200.results[].retry = new_key",
 	// The response always had this state, even if the record still existed.
 	"POST /v1/keys/{}/release 200.state = absent",
+	// Without an account, a customer could get another one's response.
+	"onced.onced(1) is optional",
+	"onced.onced(1).account is optional",
 }
 
 // A release contains the lists of the parts that it had.

@@ -10,7 +10,7 @@ import (
 )
 
 // standaloneSettings are the settings that only the file of onced gateway has.
-var standaloneSettings = []string{"nodes", "cluster_id", "ca", "token", "token_file"}
+var standaloneSettings = []string{"nodes", "ca", "token", "token_file"}
 
 // ErrNoBlock is the error of CheckBlock for a file whose other settings have valid names and types.
 var ErrNoBlock = errors.New("has no gateway block")
