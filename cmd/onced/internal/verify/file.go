@@ -39,9 +39,9 @@ func (f File) Check() []Check {
 
 // route returns a route as it is written.
 func (f File) route(p *routes.Policy) routes.Route {
-	i := slices.Index(f.Settings.Policies, p)
-	if i < 0 { // A route's Implied policy has none of the options that a test reads.
-		return routes.Route{Match: p.Match}
+	i := slices.IndexFunc(f.Settings.Policies, func(written *routes.Policy) bool { return written == p || written.Implied == p })
+	if f.Settings.Policies[i] != p { // The route's other options describe its POST.
+		return routes.Route{Match: p.Match, Mode: f.Config.Routes[i].Mode}
 	}
 	return f.Config.Routes[i]
 }

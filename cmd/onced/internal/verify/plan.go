@@ -104,7 +104,7 @@ func (p *Plan) checkMatch(r *http.Request) Check {
 	case !p.policy.Protected():
 		return result(Error, "%s has key: off, so it protects nothing", p.policy.Match).fix("remove key: off, or put a route for %s before it", request)
 	case p.policy.Observes:
-		return result(Error, "%s only observes, so duplicates reach the service", p.policy.Match).fix("remove its mode")
+		return result(Error, "%s only observes, so duplicates reach the service", p.policy.Match).fix("remove mode: %s", p.route(p.policy).Mode)
 	case r.URL.Host == p.Settings.Upstream.Host:
 		return result(Error, "%s is the service itself, so the request bypasses the gateway", r.URL.Host).fix("send requests to the gateway's address")
 	}
