@@ -51,14 +51,17 @@ func TestSetupFolders(t *testing.T) {
 			s.replaceInFiles(rootMark, s.dir)
 			secrets := s.secrets()
 			s.setUp("renew")
-			s.setUp("reconnect", "payments")
+			spawn(t, s.onced, "serve", "--config", s.path("etc/onced/onced.yaml"), "--http-addr", host+":8480", "--cluster-addr", host+":8481")
+			eventually(t, func() error {
+				_, err := run(s.dir, s.onced, "reconnect", "payments", "--setup", s.path("setup"))
+				return err
+			})
 			s.install()
 			if !slices.Equal(s.secrets(), secrets) {
 				t.Error("the commands have replaced a secret")
 			}
 
 			s.replaceInFiles(recordedUpstream, s.service.addr)
-			spawn(t, s.onced, "serve", "--config", s.path("etc/onced/onced.yaml"), "--http-addr", host+":8480", "--cluster-addr", host+":8481")
 			addr, health := freeAddr(t), freeAddr(t)
 			gateway := spawn(t, s.onced, "gateway", "--config", s.path("etc/onced/gateway.yaml"), "--gateway-addr", addr, "--http-addr", health)
 			awaitReady(t, gateway, health, "/readyz")
