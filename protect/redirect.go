@@ -40,11 +40,16 @@ const (
 // StoreInternal stores a response in one of onced's own records. If the record is already completed, it
 // does nothing, so it is safe to repeat.
 func StoreInternal(ctx context.Context, k onced.Keeper, id onced.ID, retention time.Duration, response *onced.Response) error {
-	granted, err := k.Reserve(ctx, onced.ReserveRequest{ID: id, Owner: "onced", Retention: retention, OnLapse: onced.Retry})
+	return storeInternal(ctx, k, onced.ReserveRequest{ID: id, Retention: retention}, response)
+}
+
+func storeInternal(ctx context.Context, k onced.Keeper, r onced.ReserveRequest, response *onced.Response) error {
+	r.Owner, r.OnLapse = "onced", onced.Retry
+	granted, err := k.Reserve(ctx, r)
 	if err != nil || granted.Replayed {
 		return err
 	}
-	_, err = k.Complete(ctx, onced.CompleteRequest{ID: id, Token: granted.Record.Token, Response: response})
+	_, err = k.Complete(ctx, onced.CompleteRequest{ID: r.ID, Token: granted.Record.Token, Response: response})
 	return err
 }
 
@@ -56,7 +61,8 @@ func (o *Operation) storeRedirect(ctx context.Context) error {
 	retention := cmp.Or(o.Request.Retention, onced.DefaultRetention) + redirectSlack
 	redirect := *o.ending.Redirect
 	redirect.BodyOmitted = false // clients need only the headers
-	err := StoreInternal(ctx, o.internal(), id, min(retention, onced.MaxRetention), &redirect)
+	subject := &onced.Subject{Labels: map[string]string{notes.RedirectLabel: notes.KeyDigest(o.Request.ID)}}
+	err := storeInternal(ctx, o.internal(), onced.ReserveRequest{ID: id, Retention: min(retention, onced.MaxRetention), Subject: subject}, &redirect)
 	switch onced.CodeOf(err) {
 	case onced.CodeResponseTooLarge, onced.CodeInvalidRequest, onced.CodeQuotaExceeded:
 		o.Log.Error("a redirect cannot be stored; a later retry at its URL gets a conflict", "error", err)

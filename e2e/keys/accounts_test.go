@@ -4,6 +4,7 @@ package keys
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -122,4 +123,36 @@ func TestSupportCannotGuessRequests(t *testing.T) {
 	}
 	o.Fail("cannot read the scope", "keys", "get", string(note.Key), "--scope", note.Scope, "--token", support)
 	o.WantListed("first second:other_request", "--label=7", "--token", support)
+}
+
+func TestErasureIncludesRedirects(t *testing.T) {
+	t.Parallel()
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/pay" {
+			http.Redirect(w, r, "/pay/?card="+rig.CardNumber, http.StatusTemporaryRedirect)
+		}
+	}))
+	defer service.Close()
+	c := rig.NewCluster(t, 1, nil)
+	n := c.Nodes[0]
+	block := rig.GatewaySettings(n.Gateway, service.URL, nodes.Settings{"match": "POST /pay"})
+	block["tenant"] = "single"
+	n.Settings["gateway"] = block
+	c.StartNodes()
+	for _, key := range []string{"erased", "kept"} {
+		first, second := rig.Post(n.Gateway, "/pay", key, "{}"), rig.Post(n.Gateway, "/pay/", key, "{}")
+		if first.Status != http.StatusTemporaryRedirect || second.Status != http.StatusOK {
+			t.Fatalf("%s gets %s, and then %s", key, first, second)
+		}
+	}
+
+	o := rig.OrdersAt(t, "http://"+n.API, "")
+	o.RunErase(rig.ExitDone, "Erased 1 record", "erased", "--reason=r")
+	page, err := o.List(t.Context(), onced.ListRequest{Tenant: "default", Scope: new(onced.InternalScope), Prefix: "redirect."})
+	if err != nil || len(page.Records) != 1 {
+		t.Errorf("got the redirects %+v, %v; want only that of the other key", page.Records, err)
+	}
+	if got := rig.Post(n.Gateway, "/pay", "kept", "{}"); got.Header.Get("Idempotency-Replayed") != "true" {
+		t.Errorf("the other key gets %s", got)
+	}
 }

@@ -26,8 +26,16 @@ const (
 // ID returns the ID of an internal record about an operation. It contains a digest of the key, because the key itself can be
 // too long.
 func ID(kind string, operation onced.ID) onced.ID {
+	return onced.ID{Tenant: operation.Tenant, Scope: onced.InternalScope, Key: onced.Key(kind + "." + KeyDigest(operation))}
+}
+
+// RedirectLabel is the label of a stored redirect. Its value is the KeyDigest of the operation, by which an erasure finds it.
+const RedirectLabel = "redirect_of"
+
+// KeyDigest identifies an operation within its tenant.
+func KeyDigest(operation onced.ID) string {
 	sum := sha256.Sum256([]byte(operation.Scope + "\x00" + string(operation.Key)))
-	return onced.ID{Tenant: operation.Tenant, Scope: onced.InternalScope, Key: onced.Key(kind + "." + base64.RawURLEncoding.EncodeToString(sum[:]))}
+	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // ReleasedPrefixes returns how the keys begin that store the responses of an operation's released attempts.

@@ -57,7 +57,7 @@ func (e *erasure) copiesOfItems(items []onced.Item) (err error) {
 	return err
 }
 
-// copiesOf erases the decisions about an operation and its steps, and the responses of its released attempts. The operation is
+// copiesOf erases the decisions about an operation and its steps, and its redirects and the responses of its released attempts. The operation is
 // the first ID.
 func (e *erasure) copiesOf(ids []onced.ID) error {
 	if e.DryRun {
@@ -72,8 +72,12 @@ func (e *erasure) copiesOf(ids []onced.ID) error {
 			}
 		}
 	}
+	queries := []store.ListQuery{{LabelValue: notes.KeyDigest(ids[0])}}
 	for _, prefix := range notes.ReleasedPrefixes(ids[0]) {
-		q := store.ListQuery{Tenant: ids[0].Tenant, Scope: new(onced.InternalScope), Prefix: prefix}
+		queries = append(queries, store.ListQuery{Prefix: prefix})
+	}
+	for _, q := range queries {
+		q.Tenant, q.Scope = ids[0].Tenant, new(onced.InternalScope)
 		if err := e.k.table.ListAll(q, func(r store.ListRow) error { e.internalRecord(r.ID, r.Row); return nil }); err != nil {
 			return err
 		}

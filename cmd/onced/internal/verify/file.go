@@ -99,7 +99,7 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 		return []Check{result(Note, "not protected, because of key: off")}
 	}
 	if p.Observes {
-		findings = append(findings, result(Warning, "it only observes, so duplicates reach the service").fix("remove mode: "+r.Mode))
+		findings = append(findings, result(Warning, "it only observes, so duplicates reach the service").fix("remove mode: %s", r.Mode))
 	}
 	switch {
 	case p.CanProbe():
