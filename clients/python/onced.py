@@ -1090,8 +1090,9 @@ def _is_anonymous(account: Any) -> bool:
 
 
 def _is_nobody(account: Any) -> bool:
-    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
-    return account is False or account in (None, "") or _is_anonymous(account)
+    """Reports whether the result of an account function, such as "is_authenticated and id", means no account. That
+    includes the text of a missing ID, which all anonymous clients would share."""
+    return account is False or account in (None, "", "None") or _is_anonymous(account)
 
 
 def _account_name(account: Any, log: logging.Logger | None = None) -> str:
@@ -1105,6 +1106,14 @@ def _account_name(account: Any, log: logging.Logger | None = None) -> str:
         kind = account.__class__.__name__  # of the object behind a lazy proxy
         what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
         raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
+    return name
+
+
+def _given_account(account: Any, log: logging.Logger) -> str:
+    """Returns the text of an account that was passed to once. Guests would share an empty one."""
+    name = _account_name("" if account is None else account, log)
+    if _is_nobody(name.strip()):
+        raise ValueError(f"account is {account!r}; pass the ID of a customer, or omit the option if all callers share the key")
     return name
 
 
@@ -6362,7 +6371,7 @@ class Client:
         """The ID of the cluster in use. The first call chooses it."""
         return self._binding.cluster or None
 
-    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         """Runs function once for a key, and returns its result. A repeated call returns the same.
 
         The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
@@ -6374,6 +6383,7 @@ class Client:
         exception, the operation may have happened, so it does not run again until someone has settled the key. If
         nothing happened, the function raises NotExecuted. The options are those of reserve, and these:
 
+        account: the ID of the customer whose key it is. It must not be empty. Omit it if the work belongs to nobody.
         timeout: the longest time until the operation has taken effect. AsyncClient then cancels the function.
         lookup: a function of a Question that returns the result of an operation whose outcome is unknown, or NOT_FOUND.
             It requires timeout. To have it asked in the background too, pass the result of the method lookup.
@@ -6492,7 +6502,7 @@ class Client:
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _request_json(request, self.log).encode())
-        account = None if account is None else _account_name(account, self.log)
+        account = None if account is ... else _given_account(account, self.log)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
 
@@ -6717,7 +6727,7 @@ class AsyncClient:
 
         return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
 
-    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    async def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
@@ -7313,11 +7323,9 @@ def current_operation() -> Operation | None:
 # block it.
 _FUNCTION_SCOPE = "key:function"
 
-_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
-_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
-                "another's response. Set account to a function that returns the customer's ID, at a time when no "
-                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
-                'account="shared".')
+_NO_ACCOUNT = ('account is %r; expected a function that returns the ID of a request\'s customer, or "shared" if all callers '
+               'may get each other\'s responses. "shared" still finds the keys that were stored without account. A '
+               "function hides them, so add it while no client is retrying")
 _NO_HOOK = ("the middleware cannot see the exceptions that this version of %s handles, so a status such as 401 or 429 no "
             "longer frees a key, and its outcome is unknown. Upgrade onced, or use an earlier version of the framework. "
             "Until then, set the header Onced-Outcome: not-executed where nothing has happened.")
@@ -7347,12 +7355,10 @@ class _Middleware:
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
         ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
-    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
-        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
-        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
-        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
-        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
-        logs a warning. With accounts, the token needs the role "gateway".
+    account: is required. It is a function that returns the account of a Request, or None if the client is not logged
+        in. It can be asynchronous, and must not trust the client. An account is a string, a number, a UUID, or another
+        value whose text identifies it. With accounts, the token needs the role "gateway". With "shared" instead of a
+        function, everybody who knows a key and sends the same request gets its response.
     key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
         lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
         a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
@@ -7408,15 +7414,14 @@ class _Middleware:
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
         if mode not in ("protect", "observe"):
             raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
-        if account and account != "shared" and not callable(account):
-            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        if account != "shared" and not callable(account):
+            raise ValueError(_NO_ACCOUNT % (account,))
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
-        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
@@ -7473,15 +7478,7 @@ class _Middleware:
                                    for other in guarded[1:])
         if route:
             _note_protection()
-        if route and self.warnings:
-            self.warn_of_shared_keys(request)
         return route
-
-    def warn_of_shared_keys(self, request: Request) -> None:
-        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
-        with contextlib.suppress(IndexError):
-            if name:
-                self.log.warning(self.warnings.pop(), name[:100])
 
     def is_inside(self, keys: list[str]) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
@@ -7859,11 +7856,25 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
-        super().__init__(app, protect, **options)
+        # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
+        # application has no lifespan, and starts anyway.
+        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.invalid = None  # what is wrong with the options
+        try:
+            super().__init__(app, protect, **options)
+        except ValueError as error:
+            if not self.in_starlette:
+                raise
+            self.invalid = str(error)
+            return
         self.running = set()  # the tasks of protected requests
         self._account_blocks = self.account and not inspect.iscoroutinefunction(self.account)
 
     async def __call__(self, scope, receive, send):
+        if self.invalid:
+            if scope["type"] == "lifespan":
+                await send({"type": "lifespan.startup.failed", "message": self.invalid})
+            raise ValueError(self.invalid)
         if scope["type"] == "lifespan":
             return await self.lifespan(scope, receive, send)
         if scope["type"] != "http":

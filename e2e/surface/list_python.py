@@ -20,7 +20,7 @@ MEMBERS = {
 }
 
 # A valid value for each option that a method can take without naming it.
-OPTIONS = {"scope": "", "account": None, "timeout": 60, "lease": 60, "retention": 60, "tombstone": 60, "wait": 0,
+OPTIONS = {"scope": "", "account": "ann", "timeout": 60, "lease": 60, "retention": 60, "tombstone": 60, "wait": 0,
            "on_lapse": "retry", "owner": "a", "route": "POST /a"}
 
 keys = (f"key-{i}" for i in itertools.count())

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal, Protocol, TypedDict, TypeVar, overload, type_check_only
 from uuid import UUID
 
-from typing_extensions import TypeAlias, Unpack
+from typing_extensions import Required, TypeAlias, Unpack
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
@@ -319,13 +319,13 @@ class _MiddlewareOptions(TypedDict, total=False):
 
 @type_check_only
 class _ServerOptions(_MiddlewareOptions, total=False):
-    account: Callable[[Request], object] | Literal["shared"] | None
+    account: Required[Callable[[Request], object] | Literal["shared"]]
     key: Callable[[Request], object] | None
     labels: Callable[[Request], _MaybeAwaitable[_Labels | None]] | None
 
 @type_check_only
 class _DjangoOptions(_MiddlewareOptions, total=False):  # These functions receive Django's request.
-    account: Callable[[Any], object] | Literal["shared"] | None
+    account: Required[Callable[[Any], object] | Literal["shared"]]
     key: Callable[[Any], object] | None
     labels: Callable[[Any], _MaybeAwaitable[_Labels | None]] | None
 

@@ -171,7 +171,7 @@ class Project:
     def setUp(self):
         self.records, log = [], logging.Logger("shop", logging.WARNING)
         log.handle = self.records.append
-        options.update(protect=["POST /*"], client=onced.MemoryClient(log=log))
+        options.update(protect=["POST /*"], account="shared", client=onced.MemoryClient(log=log))
 
     def post(self, path, key=None):
         return self.client.post(path, json.dumps({}), "application/json", HTTP_IDEMPOTENCY_KEY=key or uuid.uuid4().hex)

@@ -65,7 +65,7 @@ def create_fastapi():
     app.add_middleware(onced.ASGIMiddleware, **OPTIONS)
     app.add_exception_handler(onced.OncedError, lambda _request, error: Response("", error.status))
     app.get("/runs")(lambda: len(runs))
-    app.mount("/mounted", onced.ASGIMiddleware(Response("", 201), MOUNTED))
+    app.mount("/mounted", onced.ASGIMiddleware(Response("", 201), MOUNTED, account="shared"))
 
     @app.post("/{path:path}")
     def post(body: dict):
@@ -80,7 +80,7 @@ def create_flask():
 
     app = flask.Flask("shop")
     app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **OPTIONS)
-    app.wsgi_app = DispatcherMiddleware(app.wsgi_app, {"/mounted": onced.WSGIMiddleware(flask.Response("", 201), MOUNTED)})
+    app.wsgi_app = DispatcherMiddleware(app.wsgi_app, {"/mounted": onced.WSGIMiddleware(flask.Response("", 201), MOUNTED, account="shared")})
     app.register_error_handler(onced.OncedError, lambda error: ("", error.status))
     app.add_url_rule("/runs", "runs", lambda: str(len(runs)))
     app.add_url_rule("/<path:path>", "post", lambda path: handle(flask.request.get_json()), methods=["POST"])

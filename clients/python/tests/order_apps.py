@@ -43,7 +43,7 @@ async def status_async(order):
 
 
 def run_once(get_response):
-    return onced.DjangoMiddleware(get_response, timeout=30, protect=[
+    return onced.DjangoMiddleware(get_response, account="shared", timeout=30, protect=[
         onced.Route("POST /sync/{order}", pays=onced.Pays("order", status, proof=True)),
         onced.Route("POST /async/{id}", pays=onced.Pays(lambda request: request.path_params["id"], status_async, proof=True))])
 

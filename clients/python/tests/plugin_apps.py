@@ -201,7 +201,7 @@ def create_uwsgi():
     import flask
 
     app = flask.Flask("shop")
-    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=PROTECT)
+    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=PROTECT, account="shared")
     app.post("/charge/")(lambda: (charge({}, None), 201))
     return app
 

@@ -227,7 +227,8 @@ class EventLoop(Case, unittest.IsolatedAsyncioTestCase):
             start, body = (call.args[0] for call in send.call_args_list)
             return start["status"], json.loads(body["body"])
 
-        middleware = self.middleware = onced.ASGIMiddleware(app, ["POST /charge"], client=self.client, scope=self.scope, **options)
+        middleware = self.middleware = onced.ASGIMiddleware(app, ["POST /charge"], client=self.client, scope=self.scope,
+                                                            **{"account": "shared", **options})
         return [asyncio.ensure_future(request(key)) for key in keys]
 
     async def asyncSetUp(self):

@@ -104,9 +104,9 @@ class Calls(unittest.TestCase):
                 onced.Client(nodes)
         for route in "GET /charge", "POST charge", "POST /*/a", "post /a", "POST /a//", "POST //":
             with self.subTest(route), self.assertRaises(ValueError):
-                onced.WSGIMiddleware(None, [route])
+                onced.WSGIMiddleware(None, [route], account="shared")
         with self.assertRaises(ValueError):
-            onced.WSGIMiddleware(None, "POST /charge")
+            onced.WSGIMiddleware(None, "POST /charge", account="shared")
         with self.assertRaises(onced.OncedError):
             onced.Client([node.url]).get("k", account="a b")
 

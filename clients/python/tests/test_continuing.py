@@ -223,7 +223,8 @@ class Rules:
             app, headers = flask.Flask(__name__), {"Idempotency-Key": uuid.uuid4().hex}
             app.logger.disabled = True
             app.post("/charge")(view)
-            app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, ["POST /charge"], client=self.client, timeout=30, **options)
+            app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, ["POST /charge"], account="shared", client=self.client,
+                                                timeout=30, **options)
             return [(app.test_client().post("/charge", headers=headers).json or {}).get("retry") for _ in range(2)]
 
         self.assertEqual(advice(fail), [None, "stop"])

@@ -30,7 +30,7 @@ class Disconnect(unittest.TestCase):
             yield b"x" * 600
             yield b"x" * 600
 
-        middleware = onced.WSGIMiddleware(app, ["POST /charge"], nodes=[node.url], max_response=1000)
+        middleware = onced.WSGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url], max_response=1000)
         environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/charge", "HTTP_IDEMPOTENCY_KEY": key,
                    "wsgi.input": io.BytesIO()}
         return middleware(environ, lambda *_: None)
@@ -57,7 +57,7 @@ class Disconnect(unittest.TestCase):
             scope = {"type": "http", "method": "POST", "path": "/charge", "headers": [(b"idempotency-key", b"no-end")]}
             body, sent = asyncio.Queue(), asyncio.Queue()
             await body.put({"type": "http.request"})
-            await onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url])(scope, body.get, sent.put)
+            await onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url])(scope, body.get, sent.put)
             return (await sent.get())["status"]
 
         self.assertEqual((asyncio.run(run()), state("no-end")), (504, "unknown"))
@@ -76,7 +76,7 @@ class Disconnect(unittest.TestCase):
                     await send({"type": "http.response.body", "body": b"x", "more_body": True})
                 await send({"type": "http.response.body"})
 
-            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url])
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url])
             scope = {"type": "http", "method": "POST", "path": "/charge", "headers": [(b"idempotency-key", b"asgi")]}
             body = asyncio.Queue()
             await body.put({"type": "http.request"})

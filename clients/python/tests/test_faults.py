@@ -71,14 +71,14 @@ class Faults(unittest.TestCase):
                 sent.append(message)
 
             scope = {"type": "http", "method": "POST", "path": "/charge", "headers": [(b"idempotency-key", b"k")]}
-            await asyncio.wait_for(onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node], **options)(
+            await asyncio.wait_for(onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node], **{"account": "shared", **options})(
                 scope, body.get, send), support.TIMEOUT)
             return sent
 
         return asyncio.run(run())
 
     def send_wsgi(self, app, **options):
-        app = onced.WSGIMiddleware(app, ["POST /charge"], nodes=[self.start_node()], **options)
+        app = onced.WSGIMiddleware(app, ["POST /charge"], nodes=[self.start_node()], **{"account": "shared", **options})
         environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/charge", "HTTP_IDEMPOTENCY_KEY": "k",
                    "wsgi.input": io.BytesIO()}
         return list(app(environ, lambda *_: None))

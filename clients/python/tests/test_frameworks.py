@@ -279,7 +279,7 @@ class DjangoMiddlewareOnASGI(unittest.TestCase):
 class Routes(unittest.TestCase):
     def test_readings(self):
         """A request is protected if a framework could take it for a protected one."""
-        middleware = onced.WSGIMiddleware(None, ["POST /charge", "/accounts/{id}/*"], nodes=[node.url])
+        middleware = onced.WSGIMiddleware(None, ["POST /charge", "/accounts/{id}/*"], account="shared", nodes=[node.url])
         for method, root, path, protected in [
             ("POST", "", "/charge", True), ("post", "", "charge", True), ("POST", "/api", "/charge", True),
             ("POST", "/charge", "", True), ("POST", "/charge", "/", True), ("GET", "", "/charge", False),

@@ -30,7 +30,7 @@ def code_of(call):
 
 class Configuration(unittest.TestCase):
     def create(self, *protect, **options):
-        return onced.WSGIMiddleware(None, protect, client=onced.MemoryClient(), **options)
+        return onced.WSGIMiddleware(None, protect, account="shared", client=onced.MemoryClient(), **options)
 
     def test_mistakes(self):
         for problem, protect, options in [
@@ -87,7 +87,7 @@ class Guarded(unittest.TestCase):
         app.logger.disabled = True
         app.add_url_rule("/orders/<order>/pay", "pay", lambda order: view(), methods=["POST", "PUT"])
         for options in layers:
-            app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **{"protect": [PAY], "client": self.client, **options})
+            app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **{"protect": [PAY], "account": "shared", "client": self.client, **options})
             self.addCleanup(app.wsgi_app.close)
         return lambda headers=None: app.test_client().post(
             f"/orders/{self.order}/pay", headers={"Idempotency-Key": self.key} if headers is None else headers)
@@ -116,7 +116,7 @@ class Guarded(unittest.TestCase):
                 app = flask.Flask("shop")
                 app.add_url_rule("/orders/<order>/pay", "pay", lambda order, error=error: mock.Mock(side_effect=error)(), methods=["POST"])
                 app.register_error_handler(ValueError, lambda _, status=status, headers=headers: ("no", status, headers))
-                app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=[PAY], client=self.client, once_per="order")
+                app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=[PAY], account="shared", client=self.client, once_per="order")
                 self.addCleanup(app.wsgi_app.close)
                 app.test_client().post(f"/orders/{self.order}/pay", headers={"Idempotency-Key": self.key})
                 self.assertEqual(self.pay(), want)

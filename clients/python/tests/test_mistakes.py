@@ -1,4 +1,4 @@
-"""Tests patterns, key functions, the warning about shared keys, and mode="observe".
+"""Tests patterns, key functions, options, and mode="observe".
 
 e2e/frameworks has the common scenarios.
 """
@@ -34,7 +34,7 @@ class Base(unittest.TestCase):
         app = flask.Flask("shop")
         app.post("/<path:path>")(view or (lambda path: {"charge": next(self.charges)}))
         for options in layers:
-            options = {"protect": ["POST /charge"], "nodes": self.node.url, "log": self.log, **options}
+            options = {"protect": ["POST /charge"], "account": "shared", "nodes": self.node.url, "log": self.log, **options}
             app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **options)
         return app.test_client()
 
@@ -92,16 +92,7 @@ class Patterns(Base):
         self.shop({"protect": [f"{method} /charge" for method in ("PURGE", "COPY", "ACL", "VERSION-CONTROL", "CHARGE")]})
 
 
-class SharedKeys(Base):
-    def test_one_warning_unless_intended(self):
-        with self.assertLogs(self.log) as logs:
-            for account in None, "shared":
-                shop = self.shop({"account": account})
-                for _ in range(2):
-                    self.assertEqual(self.post(shop, headers={"X-API-Key": "secret"}).json, {"charge": 1})
-        self.assertEqual(len(logs.output), 1)
-        self.assertRegex(logs.output[0], 'x-api-key.*account="shared"')
-
+class Options(Base):
     def test_mistyped_options(self):
         for options in {"account": "alice"}, {"mode": "obsrve"}:
             with self.subTest(options), self.assertRaisesRegex(ValueError, "expected"):

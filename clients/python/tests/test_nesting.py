@@ -154,7 +154,7 @@ def flask_app(view, handled, **options):
     app.post("/")(view)
     for kind in handled:
         app.register_error_handler(kind, respond)
-    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **options)
+    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, account="shared", **options)
     return app.test_client()
 
 
@@ -163,7 +163,7 @@ def fastapi_app(view, handled, **options):
     from fastapi.testclient import TestClient
     app = FastAPI(exception_handlers=dict.fromkeys(handled, lambda _, error: Response(*respond(error))))
     app.post("/")(lambda: Response(*view()))
-    app.add_middleware(onced.ASGIMiddleware, **options)
+    app.add_middleware(onced.ASGIMiddleware, account="shared", **options)
     return TestClient(app)
 
 

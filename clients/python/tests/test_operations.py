@@ -104,7 +104,9 @@ class Case:
 
     async def call(self, spec):
         runs, asks, account = [], set(), spec.get("account")
-        key, target = self.key + spec.get("key", ""), {"account": account, "scope": spec.get("scope", "")}
+        key, target = self.key + spec.get("key", ""), {"scope": spec.get("scope", "")}
+        if account is not None:
+            target["account"] = account
 
         async def work(operation=None):
             runs.append("operation")

@@ -69,12 +69,12 @@ class Configuration(unittest.TestCase):
         for problem, options in [("pays requires timeout", {"timeout": None}), ("timeout is 0", {"timeout": 0}),
                                  ("pays cannot be used with on_lapse", {"on_lapse": "retry"}),
                                  ("expected onced.Pays", {"pays": {"order": "order"}}), ("expected onced.Pays", {"pays": False})]:
-            options = {"timeout": 30, "pays": pays, **options}
+            options = {"account": "shared", "timeout": 30, "pays": pays, **options}
             self.assertRaisesRegex(ValueError, problem, onced.ASGIMiddleware, None, [PAY], client=client, **options)
             self.assertRaisesRegex(ValueError, problem, client.once, "key", self.fail, **options)
         for order in "id", "path:order", None, [], ["order"] * 5, {"order": 1}:
             self.assertRaisesRegex(ValueError, "placeholders of the pattern", onced.WSGIMiddleware, None,
-                                   [onced.Route(PAY, pays=onced.Pays(order, crash))], timeout=30)
+                                   [onced.Route(PAY, pays=onced.Pays(order, crash))], account="shared", timeout=30)
         for problem, fields in ("a function", {"lookup": "paid"}), ("True or False", {"proof": "no"}), ("name", {"name": ""}):
             self.assertRaisesRegex(ValueError, problem, onced.Pays, **{"order": 7, "lookup": crash, **fields})
         self.assertRaisesRegex(ValueError, "order itself", client.once, "key", self.fail, timeout=1, pays=onced.Pays(id, crash))
@@ -230,7 +230,8 @@ class Middleware:
     """The tests for ASGI and WSGI. serve takes the options of each middleware, the innermost first."""
 
     def options(self, lookup=lambda _: "unpaid", order="order", **options):
-        return {"protect": [PAY], "client": self.client, "timeout": 30, "pays": onced.Pays(order, lookup, proof=True), **options}
+        return {"protect": [PAY], "account": "shared", "client": self.client, "timeout": 30,
+                "pays": onced.Pays(order, lookup, proof=True), **options}
 
     def handle(self):
         self.runs.append("handler")

@@ -63,7 +63,7 @@ class Base(unittest.TestCase):
         app = flask.Flask("shop")
         app.testing, app.logger = True, self.log  # Exceptions reach the middleware.
         app.post("/charge", endpoint="charge")(view or self.charge)
-        app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, ["POST /charge"], **{"client": self.memory, **options})
+        app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, ["POST /charge"], **{"account": "shared", "client": self.memory, **options})
         self.addCleanup(app.wsgi_app.close)
         return lambda: app.test_client().post("/charge", headers={"Idempotency-Key": self.key}, buffered=True)
 
@@ -72,7 +72,7 @@ class Base(unittest.TestCase):
         from fastapi.testclient import TestClient
         app = FastAPI()
         app.post("/charge")(endpoint)
-        app.add_middleware(onced.ASGIMiddleware, protect=["POST /charge"], **options)
+        app.add_middleware(onced.ASGIMiddleware, protect=["POST /charge"], **{"account": "shared", **options})
         stack = contextlib.ExitStack()
         self.addCleanup(stack.close)
         client = stack.enter_context(TestClient(app, raise_server_exceptions=False))

@@ -18,7 +18,7 @@ from django.conf import settings
 from support import onced
 
 def run_once(get_response):
-    return onced.DjangoMiddleware(get_response, ["POST /payments"], nodes=sys.argv[1])
+    return onced.DjangoMiddleware(get_response, ["POST /payments"], account="shared", nodes=sys.argv[1])
 
 settings.configure(ROOT_URLCONF="__main__", ALLOWED_HOSTS=["*"], MIDDLEWARE=["__main__.run_once"],
                    REST_FRAMEWORK={"UNAUTHENTICATED_USER": None, "DEFAULT_AUTHENTICATION_CLASSES": []})
@@ -49,7 +49,7 @@ class Setup(unittest.TestCase):
 
     def setUp(self):
         self.key, self.charges = uuid.uuid4().hex, itertools.count(1)
-        self.options = {"protect": ["POST /charge"], "nodes": self.node.url}
+        self.options = {"protect": ["POST /charge"], "account": "shared", "nodes": self.node.url}
 
     def flask_app(self):
         import flask

@@ -202,7 +202,7 @@ class Shutdown(unittest.TestCase):
                 started.set()
                 await asyncio.Event().wait()
 
-            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url], account=lambda _: "acme")
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url], account=lambda _: "acme")
             sent = []
 
             async def send_event(message):
@@ -231,7 +231,7 @@ class Shutdown(unittest.TestCase):
             await asyncio.Event().wait()
 
         async def run():
-            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url], timeout=0.01)
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url], timeout=0.01)
             scope = request_scope(b"timeout")
             body = asyncio.Queue()
             await body.put({"type": "http.request"})
@@ -255,7 +255,7 @@ class Shutdown(unittest.TestCase):
             steps.append(message["type"])
 
         async def run():
-            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url], timeout=0.01)
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url], timeout=0.01)
             body = asyncio.Queue()
             await body.put({"type": "http.request"})
             await middleware(request_scope(b"after-timeout"), body.get, send_message)
@@ -269,7 +269,7 @@ class Shutdown(unittest.TestCase):
             self.fail("the handler runs")
 
         async def run():
-            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url])
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url])
             reserved, release = asyncio.Event(), threading.Event()
             begin, loop = middleware.begin, asyncio.get_running_loop()
 

@@ -24,7 +24,7 @@ from django.urls import path
 assert once(lambda operation: operation.step("s", lambda _: 1)) == 1 and not settings.configured
 
 def run_once(get_response):
-    return onced.DjangoMiddleware(get_response, ["POST /*"], steps=True, client=onced.MemoryClient())
+    return onced.DjangoMiddleware(get_response, ["POST /*"], account="shared", steps=True, client=onced.MemoryClient())
 
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 settings.configure(ROOT_URLCONF="__main__", ALLOWED_HOSTS=["*"], MIDDLEWARE=["__main__.run_once"], SECRET_KEY="test",

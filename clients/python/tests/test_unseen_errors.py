@@ -39,7 +39,7 @@ def flask_app():
     app.post("/<how>")(lambda how: respond(how, werkzeug.exceptions.TooManyRequests(), lambda *rest: ("", *rest)))
     return app
 
-options = {"protect": [onced.Route("POST /{how}", once_per="how")], "client": onced.MemoryClient()}
+options = {"protect": [onced.Route("POST /{how}", once_per="how")], "account": "shared", "client": onced.MemoryClient()}
 if framework == "fastapi":
     import fastapi, fastapi.testclient
     app = fastapi.FastAPI()
@@ -67,7 +67,7 @@ class Service(unittest.TestCase):
     def setUp(self):
         self.charges = 0
         log = logging.Logger("quiet", logging.CRITICAL)
-        self.options = {"protect": ["POST /*"], "client": onced.MemoryClient(log=log)}
+        self.options = {"protect": ["POST /*"], "account": "shared", "client": onced.MemoryClient(log=log)}
 
     def charge(self, error=None):
         self.charges += 1

@@ -150,7 +150,7 @@ def check_fingerprints(onced, case, _file):
 def check_ids(onced: Any, case: dict, _file: dict) -> None:
     request = onced.Request({}, [], "POST", "", "/", "", "")
     try:
-        onced.WSGIMiddleware(None, [], key=lambda _: case["id"]).admit(request)
+        onced.WSGIMiddleware(None, [], account="shared", key=lambda _: case["id"]).admit(request)
         got = request.key
     except onced.OncedError as error:
         got = error.code
@@ -158,7 +158,7 @@ def check_ids(onced: Any, case: dict, _file: dict) -> None:
 
 
 def check_forms(onced: Any, case: dict, _file: dict) -> None:
-    middleware = onced.WSGIMiddleware(None, ["POST /"])
+    middleware = onced.WSGIMiddleware(None, ["POST /"], account="shared")
     headers = [("content-type", case["type"]), ("idempotency-key", "k")]
     request = onced.Request({}, headers, "POST", "", "/", "", "", case["body"].encode())
     operation = middleware.prepare(middleware.route(request), request, None)
@@ -168,7 +168,7 @@ def check_forms(onced: Any, case: dict, _file: dict) -> None:
 def check_pages(onced: Any, case: dict, _file: dict) -> None:
     request = onced.Request({}, case["headers"], "POST", "", "/", "", "")
     error = onced.OncedError(case["code"], case["detail"], retry=case["retry"])
-    body = onced.WSGIMiddleware(None, []).refuse(error, request=request).body.decode()
+    body = onced.WSGIMiddleware(None, [], account="shared").refuse(error, request=request).body.decode()
     if "link" in case:
         expect("link", body.partition('<a href="')[2].partition('">')[0], case["link"])
     else:
@@ -246,7 +246,7 @@ def check_response(onced, case, file, send):
 
     request = case.get("client", {"method": "POST", "headers": [["Idempotency-Key", "k"]]})
     nodes = cluster.start(file["accepted"], choose_reply)
-    client = send(onced, handle, {"protect": ["POST /charge"], "nodes": nodes, **case.get("options", {})})
+    client = send(onced, handle, {"protect": ["POST /charge"], "account": "shared", "nodes": nodes, **case.get("options", {})})
     try:
         first = client(request)
     except RuntimeError:

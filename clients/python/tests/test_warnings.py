@@ -115,7 +115,7 @@ class FastAPI(Common, Service):
         from fastapi.testclient import TestClient
         app = app or self.create()
         for protect in lists:
-            app.add_middleware(onced.ASGIMiddleware, protect=protect, client=self.client)
+            app.add_middleware(onced.ASGIMiddleware, protect=protect, account="shared", client=self.client)
         return TestClient(app, **options)
 
     def test_warning_at_the_start(self):
@@ -169,7 +169,7 @@ class Flask(Common, Service):
         from werkzeug.test import Client
         app = app or self.create()
         for protect in lists:
-            app = onced.WSGIMiddleware(app, protect, client=self.client)
+            app = onced.WSGIMiddleware(app, protect, account="shared", client=self.client)
         return Client(app)
 
     def dispatcher(self):

@@ -32,8 +32,8 @@ route = onced.Route("POST /orders/{order}/pay", once_per=guard, pays=pays)  # op
 api, site = fastapi.FastAPI(), flask.Flask("shop")
 api.add_middleware(onced.ASGIMiddleware, protect=["POST /charge", route], account=account, steps=True)  # options
 Middleware(onced.ASGIMiddleware, protect=["POST /charge"], account="shared", timeout="30s")  # options
-onced.ASGIMiddleware(api, [route], labels=lambda request: request.path_params, timeout=30)  # options
-onced.WSGIMiddleware(site.wsgi_app, ["POST /charge"], key=lambda request: request.form().get("key"))  # options
+onced.ASGIMiddleware(api, [route], account="shared", labels=lambda request: request.path_params, timeout=30)  # options
+onced.WSGIMiddleware(site.wsgi_app, ["POST /charge"], account=account, key=lambda request: request.form().get("key"))  # options
 onced.DjangoMiddleware(lambda request: None, ["POST /charge"], account=lambda request: request.user.pk)  # options
 site.register_error_handler(onced.OncedError, onced.error_response)
 

@@ -30,7 +30,9 @@ async def run(job: dict[str, Any]) -> dict[str, Any]:
                 raise onced.NotExecuted("the provider is busy") from error
             raise
 
-    options = {"account": job["account"], "timeout": job["timeout"], "lease": job["timeout"]}
+    options = {"timeout": job["timeout"], "lease": job["timeout"]}
+    if job["account"] is not None:
+        options["account"] = job["account"]
     options["declined"] = lambda charge: charge.get("declined") is True
     if job["lookup"]:
         options["lookup"] = lambda _: call_provider("GET", "lookup")

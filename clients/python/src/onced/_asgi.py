@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import inspect
+import sys
 import threading
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -29,11 +30,25 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
-        super().__init__(app, protect, **options)
+        # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
+        # application has no lifespan, and starts anyway.
+        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.invalid = None  # what is wrong with the options
+        try:
+            super().__init__(app, protect, **options)
+        except ValueError as error:
+            if not self.in_starlette:
+                raise
+            self.invalid = str(error)
+            return
         self.running = set()  # the tasks of protected requests
         self._account_blocks = self.account and not inspect.iscoroutinefunction(self.account)
 
     async def __call__(self, scope, receive, send):
+        if self.invalid:
+            if scope["type"] == "lifespan":
+                await send({"type": "lifespan.startup.failed", "message": self.invalid})
+            raise ValueError(self.invalid)
         if scope["type"] == "lifespan":
             return await self.lifespan(scope, receive, send)
         if scope["type"] != "http":

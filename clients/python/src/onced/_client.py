@@ -26,7 +26,7 @@ from ._enums import _text_for
 from ._errors import OncedError, _Asked, _is_guard_refusal
 from ._fingerprint import fingerprint
 from ._hooks import _current
-from ._keys import _account_name, tenant_of
+from ._keys import _account_name, _given_account, tenant_of
 from ._labels import _explain_old_node, _with_label_fields
 from ._limits import _TRY_TIMEOUT, CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
@@ -83,7 +83,7 @@ class Client:
         """The ID of the cluster in use. The first call chooses it."""
         return self._binding.cluster or None
 
-    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         """Runs function once for a key, and returns its result. A repeated call returns the same.
 
         The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
@@ -95,6 +95,7 @@ class Client:
         exception, the operation may have happened, so it does not run again until someone has settled the key. If
         nothing happened, the function raises NotExecuted. The options are those of reserve, and these:
 
+        account: the ID of the customer whose key it is. It must not be empty. Omit it if the work belongs to nobody.
         timeout: the longest time until the operation has taken effect. AsyncClient then cancels the function.
         lookup: a function of a Question that returns the result of an operation whose outcome is unknown, or NOT_FOUND.
             It requires timeout. To have it asked in the background too, pass the result of the method lookup.
@@ -213,7 +214,7 @@ class Client:
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _request_json(request, self.log).encode())
-        account = None if account is None else _account_name(account, self.log)
+        account = None if account is ... else _given_account(account, self.log)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
 
@@ -438,7 +439,7 @@ class AsyncClient:
 
         return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
 
-    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    async def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()

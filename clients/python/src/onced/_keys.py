@@ -24,8 +24,9 @@ def _is_anonymous(account: Any) -> bool:
 
 
 def _is_nobody(account: Any) -> bool:
-    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
-    return account is False or account in (None, "") or _is_anonymous(account)
+    """Reports whether the result of an account function, such as "is_authenticated and id", means no account. That
+    includes the text of a missing ID, which all anonymous clients would share."""
+    return account is False or account in (None, "", "None") or _is_anonymous(account)
 
 
 def _account_name(account: Any, log: logging.Logger | None = None) -> str:
@@ -39,6 +40,14 @@ def _account_name(account: Any, log: logging.Logger | None = None) -> str:
         kind = account.__class__.__name__  # of the object behind a lazy proxy
         what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
         raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
+    return name
+
+
+def _given_account(account: Any, log: logging.Logger) -> str:
+    """Returns the text of an account that was passed to once. Guests would share an empty one."""
+    name = _account_name("" if account is None else account, log)
+    if _is_nobody(name.strip()):
+        raise ValueError(f"account is {account!r}; pass the ID of a customer, or omit the option if all callers share the key")
     return name
 
 

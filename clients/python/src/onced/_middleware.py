@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
@@ -54,11 +53,9 @@ def current_operation() -> Operation | None:
 # block it.
 _FUNCTION_SCOPE = "key:function"
 
-_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
-_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
-                "another's response. Set account to a function that returns the customer's ID, at a time when no "
-                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
-                'account="shared".')
+_NO_ACCOUNT = ('account is %r; expected a function that returns the ID of a request\'s customer, or "shared" if all callers '
+               'may get each other\'s responses. "shared" still finds the keys that were stored without account. A '
+               "function hides them, so add it while no client is retrying")
 _NO_HOOK = ("the middleware cannot see the exceptions that this version of %s handles, so a status such as 401 or 429 no "
             "longer frees a key, and its outcome is unknown. Upgrade onced, or use an earlier version of the framework. "
             "Until then, set the header Onced-Outcome: not-executed where nothing has happened.")
@@ -88,12 +85,10 @@ class _Middleware:
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
         ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
-    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
-        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
-        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
-        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
-        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
-        logs a warning. With accounts, the token needs the role "gateway".
+    account: is required. It is a function that returns the account of a Request, or None if the client is not logged
+        in. It can be asynchronous, and must not trust the client. An account is a string, a number, a UUID, or another
+        value whose text identifies it. With accounts, the token needs the role "gateway". With "shared" instead of a
+        function, everybody who knows a key and sends the same request gets its response.
     key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
         lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
         a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
@@ -149,15 +144,14 @@ class _Middleware:
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
         if mode not in ("protect", "observe"):
             raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
-        if account and account != "shared" and not callable(account):
-            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        if account != "shared" and not callable(account):
+            raise ValueError(_NO_ACCOUNT % (account,))
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
-        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
@@ -214,15 +208,7 @@ class _Middleware:
                                    for other in guarded[1:])
         if route:
             _note_protection()
-        if route and self.warnings:
-            self.warn_of_shared_keys(request)
         return route
-
-    def warn_of_shared_keys(self, request: Request) -> None:
-        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
-        with contextlib.suppress(IndexError):
-            if name:
-                self.log.warning(self.warnings.pop(), name[:100])
 
     def is_inside(self, keys: list[str]) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
