@@ -162,11 +162,13 @@ class Resumes(Case):
             self.client.operation("shop", print, timeout=1, resumes=True)
             eventually(lambda: call.called)
 
-    def test_one_warning_on_a_serverless_platform(self):
-        for value, resumes, count in ("", None, 0), ("1", True, 0), ("1", False, 0), ("1", None, 1), ("1", None, 1):
-            with mock.patch.dict(os.environ, {"VERCEL": value}, clear=True):
-                self.client.operation("shop", print, timeout=1, resumes=resumes)
-            self.assertEqual([call.args[1] for call in self.log.warning.call_args_list], ["VERCEL"] * count)
+    def test_serverless_platform_requires_a_choice(self):
+        with mock.patch.dict(os.environ, {"VERCEL": "1"}, clear=True):
+            with self.assertRaisesRegex(ValueError, "VERCEL is set.*resumes=False.*resumes=True"):
+                self.client.operation("shop", print, timeout=1)
+            for resumes in True, False:  # The name is still free for another function.
+                self.assertEqual(self.call(self.client.operation("shop", lambda *_: 1, timeout=30, resumes=resumes)), 1)
+            onced.MemoryClient().operation("shop", print, timeout=1)
 
 
 class Reloads(Case):

@@ -135,6 +135,7 @@ class Client:
         but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
 
         With resumes=False, the process only calls the operation. Use that where it can be frozen between requests.
+        On a serverless platform, resumes is required.
         A reload of the module that has registered the operation replaces its function and options for new attempts.
         """
         return NamedOperation(_Registration(self, name, function, options, is_async=False))

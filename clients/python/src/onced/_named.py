@@ -104,9 +104,11 @@ class _Registration(_Polling):
         self.policy = _Policy(options["timeout"], steps=True, on_unknown=options["on_unknown"] or client._on_unknown,
                               declined=options["declined"])
         self.warned, self.resumes = False, options["resumes"]
-        self.register(name, options["scope"], _Origin({}))
         if self.resumes is None and not client._in_memory and (variable := next(filter(os.getenv, _SERVERLESS), None)):
-            _shared(_warn_of_serverless, client, variable)
+            raise ValueError(f"{variable} is set, so this process may be frozen during a resume, and charge twice; pass "
+                             f"resumes=False to the operation {name!r} and run a worker that resumes it, or pass "
+                             "resumes=True if the process stays awake")
+        self.register(name, options["scope"], _Origin({}))
 
     def order_of(self, text: str) -> _Order | None:
         return _Order(self.pays, self.pays.order(json.loads(text)), in_thread=self.is_async) if self.pays else None
@@ -218,13 +220,6 @@ class _Registration(_Polling):
             if error.code not in ("stale_token", "operation_pending"):
                 self.client.log.warning("the operation %r cannot be resumed now: %s", self.name, error)
             return None
-
-
-def _warn_of_serverless(client: Client, variable: str) -> bool:
-    """Returns True, so that _shared calls it once in a process."""
-    client.log.warning("%s is set, so this process may be frozen during a resume; pass resumes=False to its operations and "
-                       "run a worker that resumes them, or pass resumes=True if it stays awake", variable)
-    return True
 
 
 def _named_options(given: dict[str, Any]) -> dict[str, Any]:
