@@ -24,6 +24,7 @@ if os.environ.get("MODE"):
 
 # With this variable, the services use only account functions that all releases of onced.py support.
 OLD_CLIENT = os.environ.get("OLD_CLIENT") == "1"
+SHARED: Any = None if OLD_CLIENT else "shared"
 
 STRIPE_ERRORS = {401: "AuthenticationError", 409: "IdempotencyError", 429: "RateLimitError"}
 

@@ -63,7 +63,7 @@ def run_once(get_response: Any) -> Any:
 
 
 def run_once_without_account(get_response: Any) -> Any:
-    return onced.DjangoMiddleware(get_response, protect=["POST /late"], account="shared", **common.OPTIONS)
+    return onced.DjangoMiddleware(get_response, protect=["POST /late"], account=common.SHARED, **common.OPTIONS)
 
 
 async def id_of(request: Any) -> Any:

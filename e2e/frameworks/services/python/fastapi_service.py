@@ -88,7 +88,7 @@ app = create_app("POST /json", "POST /upload")
 app.post("/id/{kind}")(charge_by_id)
 for options in common.by_id(async_id):
     app.add_middleware(onced.ASGIMiddleware, **options)
-app.add_middleware(onced.ASGIMiddleware, protect=["POST /late"], account="shared", **common.OPTIONS)
+app.add_middleware(onced.ASGIMiddleware, protect=["POST /late"], account=common.SHARED, **common.OPTIONS)
 app.post("/upload")(upload)
 app.post("/late")(charge_order)
 app.add_route("/ready", lambda _: Response("ready"))

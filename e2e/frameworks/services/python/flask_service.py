@@ -80,7 +80,7 @@ app.post("/id/<kind>")(charge_by_id)
 for options in common.by_id(common.id_of):
     app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **options)
 app.get("/ready")(lambda: "ready")
-app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=["POST /late"], account="shared", **common.OPTIONS)
+app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=["POST /late"], account=common.SHARED, **common.OPTIONS)
 app.wsgi_app = DispatcherMiddleware(app.wsgi_app, {"/charges": create_app("POST /json"),
                                                    "/refunds": create_app("POST /json")})
 
