@@ -2039,155 +2039,10 @@ def _only(identities: list[_Identity]) -> str:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# The names under which unmatched requests are logged and counted.
-
-_MAX_SUBJECT = 256  # bytes of a name in a report
-_MAX_UNMATCHED = 50  # names of requests
-_MAX_SIBLINGS = 8  # different segments after the same prefix; more are probably names, such as those of customers
-_MAX_NAME_DEPTH = 12  # segments
-_UNMATCHED_MEMORY = 24 * 3600  # seconds after which new names have room again, and each is logged again
-_NOT_AN_ID = re.compile(r"|v\d[a-z\d.]{0,8}|[a-z]{2,12}\d|[A-Za-z$._:-]{1,32}")
-
-
-class _RequestNames:
-    """Groups requests by their path without IDs, as the gateway does, so that a missing pattern results in few names."""
-
-    def __init__(self) -> None:
-        self.lock, self.since = threading.Lock(), time.monotonic()
-        self.names: set[str] = set()
-        self.children: dict[str, list[str]] = {}  # the segments that follow a prefix
-
-    def name(self, method: str, path: str) -> tuple[str, bool]:
-        """Returns the name of a request, such as "POST /orders/{id}/pay", and whether it is new."""
-        segments = path.removeprefix("/").split("/", _MAX_NAME_DEPTH)
-        with self.lock:
-            if time.monotonic() - self.since >= _UNMATCHED_MEMORY:
-                self.since, self.names, self.children = time.monotonic(), set(), {}
-            name = f"{method[:20]} "
-            for index, segment in enumerate(segments):
-                name += "/" + (self.generalize(name, segment) if index < _MAX_NAME_DEPTH else "*")
-            name = _shorten(name, _MAX_SUBJECT)
-            if name not in self.names and len(self.names) >= _MAX_UNMATCHED:
-                name = "other"
-            is_new = name not in self.names
-            self.names.add(name)
-        return name, is_new
-
-    def generalize(self, prefix: str, segment: str) -> str:
-        """Returns the segment after a prefix, or {id} in its place."""
-        known = self.children.get(prefix, [])
-        if segment in known:
-            return segment
-        if len(known) == _MAX_SIBLINGS:
-            return "{id}"
-        if not _NOT_AN_ID.fullmatch(segment):
-            _, colon, verb = segment.partition(":")
-            if not colon or not _NOT_AN_ID.fullmatch(verb):
-                return "{id}"
-            segment = f"{{id}}:{verb}"
-        if (segment not in known and len(self.names) < _MAX_UNMATCHED and len(prefix) < _MAX_SUBJECT
-                and len(self.children) < _MAX_UNMATCHED * _MAX_NAME_DEPTH):
-            self.children[prefix] = [*known, segment]
-        return segment
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Warnings about missing protection. They reach the log, and through the cluster, onced status.
-
-_REPORT_INTERVAL = 10
-_REPORT_TIMEOUT = 2
-_MAX_ENTRIES = 100  # of one report
-
-
-class _Reports:
-    """What this process reports to one cluster. A thread sends news at once, and repeats the warnings, because a node
-    forgets those that are not repeated."""
-
-    def __init__(self, client: Client) -> None:
-        self.client, self.lock, self.news = client, threading.Lock(), threading.Event()
-        self.warnings: dict[tuple[str, str], bool] = {}  # whether each logged kind and subject still applies
-        self.unmatched: collections.Counter[str] = collections.Counter()  # not reported yet
-        self.names, self.started = _RequestNames(), False
-
-    def warn(self, log: logging.Logger, kind: str, subject: str, message: str, *details: Any) -> None:
-        """Logs and reports a warning, unless it is known. The first placeholder of the message is for the subject."""
-        warning = kind, _shorten(subject, _MAX_SUBJECT)
-        with self.lock:
-            if warning in self.warnings or len(self.warnings) >= _MAX_ENTRIES:
-                return
-            self.warnings[warning] = True
-        log.warning(message, subject, *details)
-        self.send_soon()
-
-    def withdraw(self, kind: str, subject: str) -> None:
-        warning = kind, _shorten(subject, _MAX_SUBJECT)
-        with self.lock:
-            if warning in self.warnings:
-                self.warnings[warning] = False
-
-    def count_unmatched(self, method: str, path: str) -> str | None:
-        """Counts a request. Returns its name if that is new."""
-        name, is_new = self.names.name(method, path)
-        with self.lock:
-            self.unmatched[name] += 1
-        if not is_new:
-            return None
-        self.send_soon()
-        return name
-
-    def send_soon(self) -> None:
-        self.news.set()
-        with self.lock, contextlib.suppress(RuntimeError):  # The process is ending, or has too many threads.
-            if not self.started and not self.client._in_memory:
-                threading.Thread(target=self.run, name="onced-warnings", daemon=True).start()
-                self.started = True
-
-    def run(self) -> None:
-        while True:
-            self.news.clear()
-            self.report()
-            self.news.wait(_REPORT_INTERVAL)
-
-    def report(self) -> None:
-        """Sends the warnings separately, because older nodes refuse them. It keeps counts that no node has confirmed."""
-        with self.lock:
-            warnings = [{"kind": kind, "subject": subject} for (kind, subject), applies in self.warnings.items() if applies]
-            counts = dict(self.unmatched.most_common(_MAX_ENTRIES))
-        self.send("warnings", warnings)
-        if self.send("unmatched", [{"request": name, "count": count} for name, count in counts.items()]):
-            with self.lock:
-                self.unmatched -= collections.Counter(counts)
-
-    def send(self, field: str, entries: list[Any]) -> bool:
-        """Reports whether a node has accepted the entries."""
-        with contextlib.suppress(Exception):
-            if entries:
-                self.client._call("POST", "/v1/reports", {field: entries}, "", timeout=_REPORT_TIMEOUT, quiet=True)
-                return True
-        return False
-
-
-def _reports_by_cluster() -> dict[Hashable, _Reports]:
-    return {}
-
-
-def _reports_of(client: Client) -> _Reports:
-    """Returns the reports of a client. Those with the same options share them, because a program can create many."""
-    known: dict[Hashable, _Reports] = _shared(_reports_by_cluster)
-    cluster = client if client._in_memory else (client.token, *(node.url for node in client.nodes))
-    return known.get(cluster) or known.setdefault(cluster, _Reports(client))
-
-
-# ----------------------------------------------------------------------------------------------------------------
 # Django's database connections.
 #
-# A transaction around a step or an operation could roll back what the cluster has stored as finished. A step refuses to
-# start in one, and an operation reports a warning.
-
-_NON_ATOMIC_VIEWS = "onced's docs/recipes.md#django-transactions"
-_IN_TRANSACTION = ("%s runs once inside a transaction of the database %r. If that is rolled back, a retry still gets the "
-                   "stored result, but the writes are gone. Use transaction.atomic inside the operation, not around it. "
-                   f"With ATOMIC_REQUESTS, exempt the view with non_atomic_requests, as in {_NON_ATOMIC_VIEWS}")
+# A transaction around a step or an operation could roll back what the cluster has stored as finished. So neither starts
+# in one.
 
 
 def _django_connections() -> Any:
@@ -2225,7 +2080,11 @@ def _is_atomic(connection: Any) -> bool:
 def _atomic_database() -> str | None:
     """Returns the alias of a database in which this thread has a transaction, or None."""
     connections = _django_connections()
-    return next((found.alias for found in connections.all() if _is_atomic(found)), None) if connections else None
+    for alias in connections or ():
+        with contextlib.suppress(Exception):  # The settings can name a database that this process cannot load.
+            if _is_atomic(connections[alias]):
+                return str(alias)
+    return None
 
 
 def _query_executor() -> Any:
@@ -2235,45 +2094,21 @@ def _query_executor() -> Any:
     return None if getattr(executor, "_broken", False) else executor
 
 
-async def _atomic_database_async() -> str | None:
-    """Is like _atomic_database, for the queries of a task."""
-    alias: str | None = None
-    if _query_executor():
-        with contextlib.suppress(RuntimeError):  # async_to_sync has just returned, so its thread runs no more queries.
-            alias = await sys.modules["asgiref.sync"].sync_to_async(_atomic_database)()
-    return alias
+async def _atomic_database_async(patience: float | None = None) -> str | None:
+    """Is like _atomic_database, for the queries of a task. Their thread can be waiting for this very task, so it returns
+    None after patience seconds."""
+    if executor := _query_executor():
+        with contextlib.suppress(RuntimeError, asyncio.TimeoutError):  # async_to_sync can have just returned.
+            return await asyncio.wait_for(asyncio.shield(asyncio.wrap_future(executor.submit(_atomic_database))), patience)
+    return None
 
 
-def _warn_of_transaction(client: Client, log: logging.Logger, subject: str) -> None:
-    """Reports a warning if this thread has a transaction."""
-    with contextlib.suppress(Exception):  # The settings can name a database that this process cannot load.
-        if (alias := _atomic_database()) is not None:
-            _reports_of(client).warn(log, "transaction", subject, _IN_TRANSACTION, alias)
-
-
-def _warn_of_transaction_async(client: Client, log: logging.Logger, subject: str) -> None:
-    """Is like _warn_of_transaction, for the queries of a task. It does not wait, because their thread can be busy."""
-    with contextlib.suppress(Exception):
-        if executor := _query_executor():
-            executor.submit(_warn_of_transaction, client, log, subject)
-
-
-def _name_of(function: Any) -> str:
-    """Returns the qualified name of a function, and the line of a lambda. Its repr can have personal data."""
-    while isinstance(function, functools.partial):
-        function = function.func
-    named = function if hasattr(function, "__qualname__") else type(function)
-    name = f"{getattr(named, '__module__', None) or 'builtins'}.{named.__qualname__}"
-    code = name.endswith("<lambda>") and getattr(inspect.unwrap(named), "__code__", None)
-    return f"{name} (line {code.co_firstlineno})" if code else name
-
-
-def _refuse_transaction(step: str, alias: str | None) -> None:
+def _refuse_transaction(subject: str, alias: str | None) -> None:
     if alias is not None:
         raise RuntimeError(
-            f"the step {step!r:.80} cannot start in a transaction of the database {alias!r}, which could roll it back "
-            "after it is stored as finished; use transaction.atomic inside the step, not around it, and with "
-            f"ATOMIC_REQUESTS, exempt the view with non_atomic_requests(using={alias!r}), as in {_NON_ATOMIC_VIEWS}")
+            f"{subject} cannot start in a transaction of the database {alias!r}, which could roll it back after it is "
+            "stored as finished; use transaction.atomic inside it, not around it, and with ATOMIC_REQUESTS, exempt the "
+            f"view with non_atomic_requests(using={alias!r}), as in onced's docs/recipes.md#django-transactions")
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -4233,7 +4068,7 @@ class _OperationWithSteps(_SettlingOperation):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
-                _refuse_transaction(name, _atomic_database())
+                _refuse_transaction(f"the step {name!r:.80}", _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
             return _run(step, function) if isinstance(step, Operation) else step[0]
 
@@ -4244,7 +4079,7 @@ class _OperationWithSteps(_SettlingOperation):
             _loop.set(_running_loop())
             with _NotingError(self.watch), self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
-                    _refuse_transaction(name, await _atomic_database_async())
+                    _refuse_transaction(f"the step {name!r:.80}", await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
                 return await _run_async(step, function) if isinstance(step, Operation) else step[0]
@@ -5547,7 +5382,7 @@ class _Registration(_Polling):
     def call(self, key: Any, value: Any, account: Any) -> Any:
         with _NotingError():
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, _atomic_database())
             with _shared(_Attempts).tracking(attempt):
                 if stored := self.take(attempt, self.wait):
                     return _replayed_call(stored)
@@ -5560,7 +5395,7 @@ class _Registration(_Polling):
             if not self.has_loop():
                 self.loop, self.loop_pid = _running_loop(), os.getpid()
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, await _atomic_database_async(patience=1))
             with _shared(_Attempts).tracking(attempt):
                 if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
                         None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
@@ -6174,6 +6009,146 @@ def _guarded_matches(routes: list[_Route], methods: Iterable[str], paths: list[t
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# The names under which unmatched requests are logged and counted.
+
+_MAX_SUBJECT = 256  # bytes of a name in a report
+_MAX_UNMATCHED = 50  # names of requests
+_MAX_SIBLINGS = 8  # different segments after the same prefix; more are probably names, such as those of customers
+_MAX_NAME_DEPTH = 12  # segments
+_UNMATCHED_MEMORY = 24 * 3600  # seconds after which new names have room again, and each is logged again
+_NOT_AN_ID = re.compile(r"|v\d[a-z\d.]{0,8}|[a-z]{2,12}\d|[A-Za-z$._:-]{1,32}")
+
+
+class _RequestNames:
+    """Groups requests by their path without IDs, as the gateway does, so that a missing pattern results in few names."""
+
+    def __init__(self) -> None:
+        self.lock, self.since = threading.Lock(), time.monotonic()
+        self.names: set[str] = set()
+        self.children: dict[str, list[str]] = {}  # the segments that follow a prefix
+
+    def name(self, method: str, path: str) -> tuple[str, bool]:
+        """Returns the name of a request, such as "POST /orders/{id}/pay", and whether it is new."""
+        segments = path.removeprefix("/").split("/", _MAX_NAME_DEPTH)
+        with self.lock:
+            if time.monotonic() - self.since >= _UNMATCHED_MEMORY:
+                self.since, self.names, self.children = time.monotonic(), set(), {}
+            name = f"{method[:20]} "
+            for index, segment in enumerate(segments):
+                name += "/" + (self.generalize(name, segment) if index < _MAX_NAME_DEPTH else "*")
+            name = _shorten(name, _MAX_SUBJECT)
+            if name not in self.names and len(self.names) >= _MAX_UNMATCHED:
+                name = "other"
+            is_new = name not in self.names
+            self.names.add(name)
+        return name, is_new
+
+    def generalize(self, prefix: str, segment: str) -> str:
+        """Returns the segment after a prefix, or {id} in its place."""
+        known = self.children.get(prefix, [])
+        if segment in known:
+            return segment
+        if len(known) == _MAX_SIBLINGS:
+            return "{id}"
+        if not _NOT_AN_ID.fullmatch(segment):
+            _, colon, verb = segment.partition(":")
+            if not colon or not _NOT_AN_ID.fullmatch(verb):
+                return "{id}"
+            segment = f"{{id}}:{verb}"
+        if (segment not in known and len(self.names) < _MAX_UNMATCHED and len(prefix) < _MAX_SUBJECT
+                and len(self.children) < _MAX_UNMATCHED * _MAX_NAME_DEPTH):
+            self.children[prefix] = [*known, segment]
+        return segment
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Warnings about missing protection. They reach the log, and through the cluster, onced status.
+
+_REPORT_INTERVAL = 10
+_REPORT_TIMEOUT = 2
+_MAX_ENTRIES = 100  # of one report
+
+
+class _Reports:
+    """What this process reports to one cluster. A thread sends news at once, and repeats the warnings, because a node
+    forgets those that are not repeated."""
+
+    def __init__(self, client: Client) -> None:
+        self.client, self.lock, self.news = client, threading.Lock(), threading.Event()
+        self.warnings: dict[tuple[str, str], bool] = {}  # whether each logged kind and subject still applies
+        self.unmatched: collections.Counter[str] = collections.Counter()  # not reported yet
+        self.names, self.started = _RequestNames(), False
+
+    def warn(self, log: logging.Logger, kind: str, subject: str, message: str, *details: Any) -> None:
+        """Logs and reports a warning, unless it is known. The first placeholder of the message is for the subject."""
+        warning = kind, _shorten(subject, _MAX_SUBJECT)
+        with self.lock:
+            if warning in self.warnings or len(self.warnings) >= _MAX_ENTRIES:
+                return
+            self.warnings[warning] = True
+        log.warning(message, subject, *details)
+        self.send_soon()
+
+    def withdraw(self, kind: str, subject: str) -> None:
+        warning = kind, _shorten(subject, _MAX_SUBJECT)
+        with self.lock:
+            if warning in self.warnings:
+                self.warnings[warning] = False
+
+    def count_unmatched(self, method: str, path: str) -> str | None:
+        """Counts a request. Returns its name if that is new."""
+        name, is_new = self.names.name(method, path)
+        with self.lock:
+            self.unmatched[name] += 1
+        if not is_new:
+            return None
+        self.send_soon()
+        return name
+
+    def send_soon(self) -> None:
+        self.news.set()
+        with self.lock, contextlib.suppress(RuntimeError):  # The process is ending, or has too many threads.
+            if not self.started and not self.client._in_memory:
+                threading.Thread(target=self.run, name="onced-warnings", daemon=True).start()
+                self.started = True
+
+    def run(self) -> None:
+        while True:
+            self.news.clear()
+            self.report()
+            self.news.wait(_REPORT_INTERVAL)
+
+    def report(self) -> None:
+        """Sends the warnings separately, because older nodes refuse them. It keeps counts that no node has confirmed."""
+        with self.lock:
+            warnings = [{"kind": kind, "subject": subject} for (kind, subject), applies in self.warnings.items() if applies]
+            counts = dict(self.unmatched.most_common(_MAX_ENTRIES))
+        self.send("warnings", warnings)
+        if self.send("unmatched", [{"request": name, "count": count} for name, count in counts.items()]):
+            with self.lock:
+                self.unmatched -= collections.Counter(counts)
+
+    def send(self, field: str, entries: list[Any]) -> bool:
+        """Reports whether a node has accepted the entries."""
+        with contextlib.suppress(Exception):
+            if entries:
+                self.client._call("POST", "/v1/reports", {field: entries}, "", timeout=_REPORT_TIMEOUT, quiet=True)
+                return True
+        return False
+
+
+def _reports_by_cluster() -> dict[Hashable, _Reports]:
+    return {}
+
+
+def _reports_of(client: Client) -> _Reports:
+    """Returns the reports of a client. Those with the same options share them, because a program can create many."""
+    known: dict[Hashable, _Reports] = _shared(_reports_by_cluster)
+    cluster = client if client._in_memory else (client.token, *(node.url for node in client.nodes))
+    return known.get(cluster) or known.setdefault(cluster, _Reports(client))
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Notices a pattern with a guard that matches no route of the application.
 #
 # The routes of the framework decide. If they leave a doubt, the evidence is an unprotected request whose path differs from
@@ -6396,7 +6371,7 @@ class Client:
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        _warn_of_transaction(self, self.log, _name_of(function))
+        _refuse_transaction("once", _atomic_database())
         with _NotingError():
             return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
@@ -6727,7 +6702,7 @@ class AsyncClient:
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
-        _warn_of_transaction_async(self._client, self._client.log, _name_of(function))
+        _refuse_transaction("once", await _atomic_database_async(patience=1))
         begin = functools.partial(self._client._begin, is_async=True)
         with _NotingError():
             operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
@@ -8576,11 +8551,11 @@ class DjangoMiddleware(_Middleware):
         if route is None:
             passage = _passage_of(self._patterns, found)
             return _pass_django(self.app, passage, request) if passage else self.app(request)
-        _warn_of_transaction(self.client, self.log, f"DjangoMiddleware for {route.text}")
         if getattr(request, "resolver_match", None):  # The middleware decorates the view.
             self.process_view(request)
         if self.observes:
             return _observe_django(self, _Observation(self, route, found))
+        _refuse_transaction("DjangoMiddleware", _atomic_database())
         try:
             found.body = self.read_body(request)
             operation = self.begin(route, found, self.admit(found))

@@ -3,6 +3,7 @@
 Django's settings are global, so test_warnings.py runs this file in its own process.
 """
 
+import asyncio
 import functools
 import json
 import logging
@@ -250,18 +251,15 @@ class Patterns(Project, django.test.SimpleTestCase):
 
 
 class Transactions(Project):
-    def check(self, *subjects):
-        self.assertEqual(self.logged("inside a transaction"), list(subjects))
+    def refusal(self, subject="once"):
+        return self.assertRaisesRegex(RuntimeError, f"^{subject} cannot start in a transaction.*recipes.md#django-transactions")
 
     def test_atomic_requests(self):
         options["protect"] = []
-        self.post("/once")
-        self.check()
-        with unittest.mock.patch.dict(django.db.connection.settings_dict, ATOMIC_REQUESTS=True):
-            for _ in range(2):
-                self.assertEqual(self.post("/once").content, b"saved")
-        self.check("__main__.save")
-        self.assertEqual(len(self.records), 1)
+        with unittest.mock.patch.dict(django.db.connection.settings_dict, ATOMIC_REQUESTS=True), self.refusal():
+            self.post("/once")
+        self.assertRaisesRegex(onced.OncedError, "key_not_found", options["client"].get, "order-7")
+        self.assertEqual(self.post("/once").content, b"saved")
 
     def test_recipe_for_atomic_requests(self):
         recipe = (TESTS.resolve().parents[2] / "docs" / "recipes.md").read_text(encoding="utf-8")
@@ -275,38 +273,38 @@ class Transactions(Project):
         with self.settings(ROOT_URLCONF=urls), unittest.mock.patch.dict(django.db.connection.settings_dict, ATOMIC_REQUESTS=True):
             for url in "/function", "/class", "/api/orders/7/pay":
                 self.assertEqual(self.post(url).content, b"saved")
-                self.check()
-            self.post("/api/atomic")
-        self.check("__main__.save")
-        self.assertIn("docs/recipes.md#django-transactions", self.records[0].getMessage())
-
-    def test_lambda_has_its_line(self):
-        works = [lambda: 1,
-                 lambda: 2]
-        with transaction.atomic():
-            options["client"].once("order-7", works[0])
-            options["client"].once("order-8", transaction.atomic(works[1]))
-        self.check(*(f"__main__.{work.__qualname__} (line {work.__code__.co_firstlineno})" for work in works))
+            with self.refusal():
+                self.post("/api/atomic")
 
     def test_middleware(self):
         with unittest.mock.patch.dict(django.db.connection.settings_dict, ATOMIC_REQUESTS=True):
-            self.post("/orders/7/pay")
-        self.check()
+            self.assertEqual(self.post("/orders/7/pay").status_code, 201)
         with self.modify_settings(MIDDLEWARE={"prepend": f"{__name__}.atomic"}):
             self.client = self.client_class()
-            self.assertEqual(self.post("/orders/7/pay").status_code, 201)
-        self.check("DjangoMiddleware for POST /*")
+            with self.refusal("DjangoMiddleware"):
+                self.post("/orders/7/pay")
+            with unittest.mock.patch.dict(options, mode="observe"):
+                self.client = self.client_class()
+                self.assertEqual(self.post("/orders/7/pay").status_code, 201)
 
     def test_transaction_inside(self):
-        options["client"].once("order-7", transaction.atomic(save))
-        self.check()
+        self.assertEqual(options["client"].once("order-7", transaction.atomic(save)), "saved")
 
     def test_asynchronous_once(self):
         once = async_to_sync(onced.AsyncMemoryClient(log=options["client"].log).once)
-        once("order-7", functools.partial(sync_to_async(save)))
-        self.check()
-        self.assertEqual(transaction.atomic(once)("order-8", functools.partial(sync_to_async(save))), "saved")
-        self.check("__main__.save")
+        self.assertEqual(once("order-7", functools.partial(sync_to_async(save))), "saved")
+        with self.refusal():
+            transaction.atomic(once)("order-8", self.fail)
+
+    def test_thread_of_the_queries_waits_for_once(self):
+        def wait_for_once(loop):
+            call = onced.AsyncMemoryClient().once("order-7", save)
+            return asyncio.run_coroutine_threadsafe(call, loop).result(10)
+
+        async def view():
+            return await sync_to_async(wait_for_once)(asyncio.get_running_loop())
+
+        self.assertEqual(async_to_sync(view)(), "saved")
 
     def test_named_operations(self):
         def finish(operation, order):
@@ -321,9 +319,10 @@ class Transactions(Project):
         async def view():
             return await call_async("order-7", 7, account="acme")
 
-        with transaction.atomic():
-            self.assertEqual([call("order-7", 7, account="acme"), async_to_sync(view)()], [7, 7])
-        self.check(f"__main__.{finish.__qualname__}", f"__main__.{finish_async.__qualname__}")
+        for run in lambda: call("order-7", 7, account="acme"), async_to_sync(view):
+            with transaction.atomic(), self.refusal("finish"):
+                run()
+            self.assertEqual(run(), 7)
 
 
 class TransactionsInProduction(Transactions, django.test.SimpleTestCase):

@@ -67,7 +67,7 @@ class Checks:
     def test_once(self):
         for work in step, astep:
             for alias in self.databases:
-                with self.assertRaisesRegex(RuntimeError, f"inside the step.*non_atomic_requests.using='{alias}'"):
+                with self.assertRaisesRegex(RuntimeError, f"the step.*inside it.*non_atomic_requests.using='{alias}'"):
                     once(transaction.atomic(alias)(work))
         self.assertEqual(runs, [])
         self.assertEqual([once(step), once(astep)], ["ch_1"] * 2)

@@ -39,7 +39,7 @@ from ._orders import Pays
 from ._outage import _CheckedSocket, _hurries, _is_down, _is_silent, _is_total_outage, _note_wait, _should_log, _watch_nodes
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
-from ._transactions import _name_of, _warn_of_transaction, _warn_of_transaction_async
+from ._transactions import _atomic_database, _atomic_database_async, _refuse_transaction
 from ._transport import _Node, _decode_result, _encode_fields, _path, _shorten
 from ._uncompared import _request_json
 from ._unmatched import _note_protection
@@ -113,7 +113,7 @@ class Client:
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        _warn_of_transaction(self, self.log, _name_of(function))
+        _refuse_transaction("once", _atomic_database())
         with _NotingError():
             return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
@@ -444,7 +444,7 @@ class AsyncClient:
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
-        _warn_of_transaction_async(self._client, self._client.log, _name_of(function))
+        _refuse_transaction("once", await _atomic_database_async(patience=1))
         begin = functools.partial(self._client._begin, is_async=True)
         with _NotingError():
             operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)

@@ -24,7 +24,7 @@ from ._recorder import _Recorder, _Reply
 from ._refusals import _own_error
 from ._request import Request
 from ._responses import _values
-from ._transactions import _warn_of_transaction
+from ._transactions import _atomic_database, _refuse_transaction
 from ._unmatched import _Passage, _passage_of
 from ._wsgi import _request_of_environ
 from ._workers import _in_thread
@@ -60,11 +60,11 @@ class DjangoMiddleware(_Middleware):
         if route is None:
             passage = _passage_of(self._patterns, found)
             return _pass_django(self.app, passage, request) if passage else self.app(request)
-        _warn_of_transaction(self.client, self.log, f"DjangoMiddleware for {route.text}")
         if getattr(request, "resolver_match", None):  # The middleware decorates the view.
             self.process_view(request)
         if self.observes:
             return _observe_django(self, _Observation(self, route, found))
+        _refuse_transaction("DjangoMiddleware", _atomic_database())
         try:
             found.body = self.read_body(request)
             operation = self.begin(route, found, self.admit(found))

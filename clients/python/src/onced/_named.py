@@ -34,8 +34,8 @@ from ._orders import _Order, _check_pays
 from ._policy import _Policy, _check_options
 from ._polling import _Polling, _pollers
 from ._reloads import _Origin
-from ._transactions import (_close_django_connections, _name_of, _own_django_thread, _warn_of_transaction,
-                            _warn_of_transaction_async)
+from ._transactions import (_atomic_database, _atomic_database_async, _close_django_connections, _own_django_thread,
+                            _refuse_transaction)
 from ._workers import _in_thread
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ class _Registration(_Polling):
     def call(self, key: Any, value: Any, account: Any) -> Any:
         with _NotingError():
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, _atomic_database())
             with _shared(_Attempts).tracking(attempt):
                 if stored := self.take(attempt, self.wait):
                     return _replayed_call(stored)
@@ -145,7 +145,7 @@ class _Registration(_Polling):
             if not self.has_loop():
                 self.loop, self.loop_pid = _running_loop(), os.getpid()
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, await _atomic_database_async(patience=1))
             with _shared(_Attempts).tracking(attempt):
                 if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
                         None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):

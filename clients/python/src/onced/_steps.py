@@ -89,7 +89,7 @@ class _OperationWithSteps(_SettlingOperation):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
-                _refuse_transaction(name, _atomic_database())
+                _refuse_transaction(f"the step {name!r:.80}", _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
             return _run(step, function) if isinstance(step, Operation) else step[0]
 
@@ -100,7 +100,7 @@ class _OperationWithSteps(_SettlingOperation):
             _loop.set(_running_loop())
             with _NotingError(self.watch), self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
-                    _refuse_transaction(name, await _atomic_database_async())
+                    _refuse_transaction(f"the step {name!r:.80}", await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
                 return await _run_async(step, function) if isinstance(step, Operation) else step[0]
