@@ -2809,6 +2809,22 @@ class _Route:
         return self.rest or self.segments[-2:] == [None, None] and last.isdisjoint(labels)
 
 
+def _update_routes(routes: list[_Route]) -> list[_Route]:
+    """Returns a route for PUT and one for DELETE for each route without a method. They have no labels and no guards."""
+    return [_Route(f"{method} {route.path}") for route in routes if len(route.methods) > 1 for method in ("PUT", "DELETE")]
+
+
+def _without_suffix(path: str) -> str:
+    """Removes a suffix that selects a format. Any other one can name another operation, as in order.cancel."""
+    return re.sub(r"(?i)\.(json|xml)/?\Z", "", path)
+
+
+def _joined_calls(paths: list[str]) -> list[str]:
+    """Returns /trpc/create and /trpc/track for /trpc/create,track."""
+    split = (path.rstrip("/").rpartition("/") for path in dict.fromkeys(paths))
+    return [f"{parent}/{call}" for parent, _, calls in split if "," in calls for call in calls.split(",") if call]
+
+
 def _convert(text: str, converter: str) -> Any:
     """Returns the value of a segment, so that all spellings of a number or a UUID are equal. It is None if it is invalid."""
     try:
@@ -2883,6 +2899,8 @@ class Request:
     is_ambiguous: bool = False  # Its methods lead to routes with different guards.
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
+    _key_function: Any = None  # the option key, if it applies to the route
+    _is_joined: bool = False  # Its route matches only one of the calls that its path joins with commas.
     _order: _Order | None = None  # that it pays, once that is known
     _no_order: OncedError | None = None  # why its order is invalid; its key must not be reserved then
 
@@ -6951,7 +6969,7 @@ class _Observation:
 
     def check_key(self) -> None:
         """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
-        if not self.middleware.key:
+        if not self.request._key_function:
             parse_key(_values(self.request.headers, "idempotency-key"))
 
     def begin(self, account: Any) -> None:
@@ -7319,7 +7337,9 @@ class _Middleware:
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
         pass through, and those that have a key are logged. The first element that matches applies. A Route gives
-        one element its own labels, guards, or pays.
+        one element its own labels, guards, or pays. An element without a method covers POST and PATCH. If a request
+        has an Idempotency-Key, it also covers PUT and DELETE, but without key, labels, guards, pays, lookup, and steps.
+        Such a request also matches with a final .json or .xml, and is refused if it joins calls with commas.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
         first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
@@ -7396,11 +7416,13 @@ class _Middleware:
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
+        self.scope_prefix = f"{scope} " if scope else ""
         if key:
             scope = f"{_text_for('scope', scope, format, self.log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         self.account, self.scope, self.optional = account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
+        self.updates = _update_routes(self.routes)
         if any(route.labeler and route.labeler.pays for route in self.routes):
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
@@ -7431,34 +7453,63 @@ class _Middleware:
             self.poller.use()
         self._patterns.check(request)
         keys = _values(request.headers, "idempotency-key")
-        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
-        if may_pass and not self.has_guards:
+        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys, self.scope))
+        if may_pass and not keys and not self.has_guards:
             return None
         roots = "", request.root, _mount_of(request) if self.has_guards else ""
-        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in roots))
-        paths = [_segments(path) for path in request.paths]
+        paths = [root + path for path in (*aliases, request.path) for root in roots]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
-        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        guarded = _guarded_matches(self.routes, methods, paths) if self.has_guards else ()
-        if may_pass and not guarded:
+        route = self.match(request, self.routes, methods, paths)
+        if keys and not route:
+            route = self.match_with_key(request, methods, paths)
+        if route in self.updates:
+            may_pass = self.is_inside(keys, self.scope_of(route))
+        if not route or may_pass and not route.is_guarded():
             return None
-        route = request.route = guarded[0] if guarded else next(matches, None)
-        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards or other.labeler.pays != route.labeler.pays
-                                   for other in guarded[1:])
-        if route:
-            _note_protection()
+        request.route = route
+        request._key_function = None if route in self.updates else self.key
+        _note_protection()
         return route
 
-    def is_inside(self, keys: list[str]) -> bool:
+    def match(self, request: Request, routes: list[_Route], methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the first route for any of the methods and paths. One with a guard has precedence."""
+        request.paths = tuple(dict.fromkeys(paths))
+        split = [_segments(path) for path in request.paths]
+        guarded = _guarded_matches(routes, methods, split) if self.has_guards else ()
+        request.is_ambiguous = any(other.labeler.guards != guarded[0].labeler.guards
+                                   or other.labeler.pays != guarded[0].labeler.pays for other in guarded[1:])
+        matches = (r for r in routes if not methods.isdisjoint(r.methods) and any(map(r.matches, split)))
+        return guarded[0] if guarded else next(matches, None)
+
+    def match_with_key(self, request: Request, methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the route that covers a request only because it has an Idempotency-Key."""
+        routes = self.routes + self.updates
+        plain = [_without_suffix(path) for path in paths]
+        route = self.match(request, self.updates, methods, paths) or self.match(request, routes, methods, plain)
+        if route or current_operation() or request.header("Onced-Token"):  # The last two protect joined calls as a whole.
+            return route
+        request._is_joined = True
+        return self.match(request, routes, methods, _joined_calls(paths + plain))
+
+    def scope_of(self, route: _Route) -> str:
+        """Some clients reuse the key of a POST for a PUT or a DELETE, so those have their own scopes."""
+        if route not in self.updates:
+            return self.scope
+        return self.scope_prefix + "method:" + min(route.methods)
+
+    def is_inside(self, keys: list[str], scope: str) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
         outer = current_operation()
-        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == scope
                     and (outer.target["account"] is None) == (not self.account))
 
     def identify(self, request: Request) -> Any:
         """Returns the result of the account function, which can be awaitable."""
+        if request._is_joined:
+            raise OncedError("invalid_request", "nothing was started, because the path is ambiguous: it joins several "
+                             "calls with commas; send each call in its own request")
         if len(request.body) > self.max_request:
             raise _too_large(self.max_request)
         return self.account(request) if self.account else None
@@ -7466,10 +7517,10 @@ class _Middleware:
     def admit(self, request: Request) -> Any:
         """Calls the key, account, labels, and order functions, and returns the account. An optional key comes first,
         because a request without one needs no account."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             self.find_key(request)
         account = self.find_account(request)
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 self.find_key(request)
@@ -7504,7 +7555,7 @@ class _Middleware:
             labeler.check_gateway(request)
         if labeler and not self.key:
             keys = _values(request.headers, "idempotency-key")
-            if self.is_inside(keys):
+            if self.is_inside(keys, self.scope):
                 self.pass_inside(request)
             if self.account:
                 self.check_account(account)
@@ -7596,7 +7647,9 @@ class _Middleware:
         request.passes_mark = bool(outer and outer.options.keys() & {"labels", "pays"} or _values(request.headers, "onced-token"))
         observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
         policy = replace(self.policy, order=request._order) if request._order else self.policy
-        return policy.operation(self.client, key, self.scope, account, {
+        if route in self.updates:  # The lookup and the steps describe the POST.
+            policy = replace(policy, lookup=None, steps=False)
+        return policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
@@ -7784,7 +7837,7 @@ async def _end_async(middleware: _Middleware, operation: Operation, recorder: _R
             operation.end(*ending)
             fields = {"token": operation.token, "response": response}
             first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target,
-                                               held=(middleware.scope or "", operation.key, operation.token))
+                                               held=(operation.target["scope"] or "", operation.key, operation.token))
     return await _in_thread(middleware.end, operation, recorder, request, ending, _after=first)
 
 
@@ -7915,10 +7968,10 @@ class ASGIMiddleware(_Middleware):
 
     async def admit_async(self, request: Request) -> Any:
         """Is like admit. Synchronous functions run in a thread."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             await self.find_key_async(request)
         account = await _awaited(await _in_thread(self.identify, request) if self._account_blocks else self.identify(request))
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 await self.find_key_async(request)

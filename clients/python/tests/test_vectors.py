@@ -150,7 +150,7 @@ def check_fingerprints(onced, case, _file):
 def check_ids(onced: Any, case: dict, _file: dict) -> None:
     request = onced.Request({}, [], "POST", "", "/", "", "")
     try:
-        onced.WSGIMiddleware(None, [], account="shared", key=lambda _: case["id"]).admit(request)
+        onced.WSGIMiddleware(None, [], account="shared", key=lambda _: case["id"]).find_key(request)
         got = request.key
     except onced.OncedError as error:
         got = error.code

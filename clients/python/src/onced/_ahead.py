@@ -54,5 +54,5 @@ async def _end_async(middleware: _Middleware, operation: Operation, recorder: _R
             operation.end(*ending)
             fields = {"token": operation.token, "response": response}
             first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target,
-                                               held=(middleware.scope or "", operation.key, operation.token))
+                                               held=(operation.target["scope"] or "", operation.key, operation.token))
     return await _in_thread(middleware.end, operation, recorder, request, ending, _after=first)

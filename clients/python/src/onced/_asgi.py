@@ -118,10 +118,10 @@ class ASGIMiddleware(_Middleware):
 
     async def admit_async(self, request: Request) -> Any:
         """Is like admit. Synchronous functions run in a thread."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             await self.find_key_async(request)
         account = await _awaited(await _in_thread(self.identify, request) if self._account_blocks else self.identify(request))
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 await self.find_key_async(request)

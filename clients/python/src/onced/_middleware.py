@@ -35,7 +35,7 @@ from ._refusals import _own_error
 from ._reports import _reports_of
 from ._request import Request
 from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
-from ._routes import _Route, _segments
+from ._routes import _Route, _joined_calls, _segments, _update_routes, _without_suffix
 from ._transport import _shorten
 from ._unmatched import _note_protection
 
@@ -78,7 +78,9 @@ class _Middleware:
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
         pass through, and those that have a key are logged. The first element that matches applies. A Route gives
-        one element its own labels, guards, or pays.
+        one element its own labels, guards, or pays. An element without a method covers POST and PATCH. If a request
+        has an Idempotency-Key, it also covers PUT and DELETE, but without key, labels, guards, pays, lookup, and steps.
+        Such a request also matches with a final .json or .xml, and is refused if it joins calls with commas.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
         first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
@@ -155,11 +157,13 @@ class _Middleware:
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
+        self.scope_prefix = f"{scope} " if scope else ""
         if key:
             scope = f"{_text_for('scope', scope, format, self.log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         self.account, self.scope, self.optional = account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
+        self.updates = _update_routes(self.routes)
         if any(route.labeler and route.labeler.pays for route in self.routes):
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
@@ -190,34 +194,63 @@ class _Middleware:
             self.poller.use()
         self._patterns.check(request)
         keys = _values(request.headers, "idempotency-key")
-        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
-        if may_pass and not self.has_guards:
+        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys, self.scope))
+        if may_pass and not keys and not self.has_guards:
             return None
         roots = "", request.root, _mount_of(request) if self.has_guards else ""
-        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in roots))
-        paths = [_segments(path) for path in request.paths]
+        paths = [root + path for path in (*aliases, request.path) for root in roots]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
-        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        guarded = _guarded_matches(self.routes, methods, paths) if self.has_guards else ()
-        if may_pass and not guarded:
+        route = self.match(request, self.routes, methods, paths)
+        if keys and not route:
+            route = self.match_with_key(request, methods, paths)
+        if route in self.updates:
+            may_pass = self.is_inside(keys, self.scope_of(route))
+        if not route or may_pass and not route.is_guarded():
             return None
-        route = request.route = guarded[0] if guarded else next(matches, None)
-        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards or other.labeler.pays != route.labeler.pays
-                                   for other in guarded[1:])
-        if route:
-            _note_protection()
+        request.route = route
+        request._key_function = None if route in self.updates else self.key
+        _note_protection()
         return route
 
-    def is_inside(self, keys: list[str]) -> bool:
+    def match(self, request: Request, routes: list[_Route], methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the first route for any of the methods and paths. One with a guard has precedence."""
+        request.paths = tuple(dict.fromkeys(paths))
+        split = [_segments(path) for path in request.paths]
+        guarded = _guarded_matches(routes, methods, split) if self.has_guards else ()
+        request.is_ambiguous = any(other.labeler.guards != guarded[0].labeler.guards
+                                   or other.labeler.pays != guarded[0].labeler.pays for other in guarded[1:])
+        matches = (r for r in routes if not methods.isdisjoint(r.methods) and any(map(r.matches, split)))
+        return guarded[0] if guarded else next(matches, None)
+
+    def match_with_key(self, request: Request, methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the route that covers a request only because it has an Idempotency-Key."""
+        routes = self.routes + self.updates
+        plain = [_without_suffix(path) for path in paths]
+        route = self.match(request, self.updates, methods, paths) or self.match(request, routes, methods, plain)
+        if route or current_operation() or request.header("Onced-Token"):  # The last two protect joined calls as a whole.
+            return route
+        request._is_joined = True
+        return self.match(request, routes, methods, _joined_calls(paths + plain))
+
+    def scope_of(self, route: _Route) -> str:
+        """Some clients reuse the key of a POST for a PUT or a DELETE, so those have their own scopes."""
+        if route not in self.updates:
+            return self.scope
+        return self.scope_prefix + "method:" + min(route.methods)
+
+    def is_inside(self, keys: list[str], scope: str) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
         outer = current_operation()
-        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == scope
                     and (outer.target["account"] is None) == (not self.account))
 
     def identify(self, request: Request) -> Any:
         """Returns the result of the account function, which can be awaitable."""
+        if request._is_joined:
+            raise OncedError("invalid_request", "nothing was started, because the path is ambiguous: it joins several "
+                             "calls with commas; send each call in its own request")
         if len(request.body) > self.max_request:
             raise _too_large(self.max_request)
         return self.account(request) if self.account else None
@@ -225,10 +258,10 @@ class _Middleware:
     def admit(self, request: Request) -> Any:
         """Calls the key, account, labels, and order functions, and returns the account. An optional key comes first,
         because a request without one needs no account."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             self.find_key(request)
         account = self.find_account(request)
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 self.find_key(request)
@@ -263,7 +296,7 @@ class _Middleware:
             labeler.check_gateway(request)
         if labeler and not self.key:
             keys = _values(request.headers, "idempotency-key")
-            if self.is_inside(keys):
+            if self.is_inside(keys, self.scope):
                 self.pass_inside(request)
             if self.account:
                 self.check_account(account)
@@ -355,7 +388,9 @@ class _Middleware:
         request.passes_mark = bool(outer and outer.options.keys() & {"labels", "pays"} or _values(request.headers, "onced-token"))
         observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
         policy = replace(self.policy, order=request._order) if request._order else self.policy
-        return policy.operation(self.client, key, self.scope, account, {
+        if route in self.updates:  # The lookup and the steps describe the POST.
+            policy = replace(policy, lookup=None, steps=False)
+        return policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),

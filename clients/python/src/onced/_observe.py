@@ -93,7 +93,7 @@ class _Observation:
 
     def check_key(self) -> None:
         """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
-        if not self.middleware.key:
+        if not self.request._key_function:
             parse_key(_values(self.request.headers, "idempotency-key"))
 
     def begin(self, account: Any) -> None:

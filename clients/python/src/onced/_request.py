@@ -34,6 +34,8 @@ class Request:
     is_ambiguous: bool = False  # Its methods lead to routes with different guards.
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
+    _key_function: Any = None  # the option key, if it applies to the route
+    _is_joined: bool = False  # Its route matches only one of the calls that its path joins with commas.
     _order: _Order | None = None  # that it pays, once that is known
     _no_order: OncedError | None = None  # why its order is invalid; its key must not be reserved then
 

@@ -81,6 +81,22 @@ class _Route:
         return self.rest or self.segments[-2:] == [None, None] and last.isdisjoint(labels)
 
 
+def _update_routes(routes: list[_Route]) -> list[_Route]:
+    """Returns a route for PUT and one for DELETE for each route without a method. They have no labels and no guards."""
+    return [_Route(f"{method} {route.path}") for route in routes if len(route.methods) > 1 for method in ("PUT", "DELETE")]
+
+
+def _without_suffix(path: str) -> str:
+    """Removes a suffix that selects a format. Any other one can name another operation, as in order.cancel."""
+    return re.sub(r"(?i)\.(json|xml)/?\Z", "", path)
+
+
+def _joined_calls(paths: list[str]) -> list[str]:
+    """Returns /trpc/create and /trpc/track for /trpc/create,track."""
+    split = (path.rstrip("/").rpartition("/") for path in dict.fromkeys(paths))
+    return [f"{parent}/{call}" for parent, _, calls in split if "," in calls for call in calls.split(",") if call]
+
+
 def _convert(text: str, converter: str) -> Any:
     """Returns the value of a segment, so that all spellings of a number or a UUID are equal. It is None if it is invalid."""
     try:
