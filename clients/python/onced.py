@@ -2201,6 +2201,7 @@ class _Watch(_Frame):
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
+        self.has_hidden_error = False  # See _watch_closure.
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -2240,6 +2241,13 @@ class _Watch(_Frame):
         late = [] if self.started is False else [name for module, (name, _) in _HOOKS.items()
                                                  if module not in self.hooked and sys.modules.get(module)]
         return next(iter(_unhookable_frameworks() + late), None)
+
+    def may_miss_error(self) -> bool:
+        """Reports whether code without hooks can have turned an exception of the handler into a response."""
+        return self.has_hidden_error or self.started is None and not self.has_view
+
+    def hide(self, _error: BaseException) -> None:
+        self.has_hidden_error = True
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
@@ -2282,16 +2290,16 @@ def _is_failed_call(error: BaseException) -> bool:
     return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
 
 
-def _observed(function: Callable, on_call: Callable) -> Callable:
-    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
-    the function is noted. At other times, the wrapper only calls the function."""
+def _observed(function: Callable, on_call: Callable, on_error: Callable = _Watch.note) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and on_error receives
+    it with an exception. At other times, the wrapper only calls the function."""
 
     def begin(args: tuple, kwargs: dict) -> Callable:
         operation = _current.get()
         if operation is None:
             return lambda error: None
         on_call(operation.watch, *args, **kwargs)
-        return operation.watch.note
+        return functools.partial(on_error, operation.watch)
 
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         note = begin(args, kwargs)
@@ -2323,7 +2331,8 @@ def _report_start(view: Any) -> Any:
     decorator = None
     while hasattr(view, "__wrapped__"):
         decorator, view = view, view.__wrapped__
-    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
+    _watch_closure(getattr(view, "__func__", view))
+    if not _is_plain_function(view):
         return None
     code, found = view.__code__, False
     for cell in getattr(decorator, "__closure__", None) or ():
@@ -2335,6 +2344,33 @@ def _report_start(view: Any) -> Any:
             if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
                 found = True
     return code if found else None
+
+
+def _is_plain_function(value: Any) -> bool:
+    return inspect.isfunction(value) and not value.__code__.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+
+
+def _watch_closure(view: Any) -> None:
+    """Sees the exceptions of a handler inside a decorator without functools.wraps.
+
+    Such a decorator has received the handler as a parameter, and takes the same arguments. The same can be true of a
+    function that checks a signature, so these exceptions only cast doubt on a 429.
+    """
+    if not inspect.isfunction(view):
+        return
+    for name, cell in zip(view.__code__.co_freevars, view.__closure__ or ()):
+        with contextlib.suppress(ValueError):  # The cell is empty.
+            inner = cell.cell_contents
+            if not _is_plain_function(inner) or inner.__name__ == name or vars(inner).get("onced_wrapper") is inner:
+                continue
+            takes_any = view.__code__.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
+            if takes_any or view.__code__.co_argcount == inner.__code__.co_argcount:
+                cell.cell_contents = _observed(inner, _ignore, _Watch.hide)
+                _watch_closure(inner)
+
+
+def _ignore(*_: Any, **__: Any) -> None:
+    pass
 
 
 def _watch_router(call: Callable, _module: str) -> Callable:
@@ -2349,6 +2385,7 @@ def _watch_router(call: Callable, _module: str) -> Callable:
         watch, status, answered = operation.watch, 0, False
         earlier = sys.exc_info()[1]
         watch.answered = 0
+        watch.started = watch.started or None  # until the hook of a route is called, which a mounted application can lack
 
         async def send_and_watch(message: dict) -> None:
             nonlocal status, answered
@@ -2382,8 +2419,10 @@ def _watch_tables(scope: dict, note: Callable[[], None]) -> None:
     scope["starlette.exception_handlers"] = tuple(_WatchedTable(table, note) for table in tables)
 
 
-def _watch_route(scope: dict, watch: _Watch) -> None:
-    """Sees the exceptions for the middleware of a single route or router, which runs after the hook in _watch_router."""
+def _watch_route(scope: dict, watch: _Watch, in_starlette: bool) -> None:
+    """Makes up for the hooks that come before a middleware inside an application, a router, or a single route."""
+    if in_starlette:
+        watch.prepare()
     if "starlette.exception_handlers" in scope or "router" in scope:
         _watch_tables(scope, lambda: None if watch.answered else _on_error(watch, sys.exc_info()[1]))
     if inspect.isroutine(getattr(scope.get("route"), "endpoint", None)):
@@ -2402,6 +2441,27 @@ def _watch_background(call: Callable, _module: str) -> Callable:
         await call(task)
 
     return wrapper
+
+
+def _watch_executor(submit: Callable, _module: str) -> Callable:
+    """Wraps the submit of a thread pool, which loses the context. A handler must learn of the errors of its inner calls."""
+
+    @functools.wraps(submit)
+    def wrapper(pool: Any, function: Callable, /, *args: Any, **kwargs: Any) -> Any:
+        operation = _current.get()
+        if operation is not None and type(pool) is ThreadPoolExecutor:  # A subclass can pickle the function.
+            function = functools.partial(_call_for, operation, function)
+        return submit(pool, function, *args, **kwargs)
+
+    return wrapper
+
+
+def _call_for(operation: Any, function: Callable, /, *args: Any, **kwargs: Any) -> Any:
+    token = _current.set(operation)
+    try:
+        return function(*args, **kwargs)
+    finally:
+        _current.reset(token)
 
 
 class _WatchedTable(dict):
@@ -2504,7 +2564,7 @@ def _is_rest_framework(view: Callable) -> bool:
     return hasattr(getattr(view, "cls", None), "initialize_request")
 
 
-def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
+def _hook(on_call: Callable = _ignore) -> Callable:
     """Returns what wraps a function of a framework. If on_call fails, the framework is not as it was tested."""
 
     def wrap(function: Callable, module: str) -> Callable:
@@ -2523,10 +2583,12 @@ def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
 # has a handler. So these functions are wrapped when an operation first needs them. For each module that shows that a
 # framework is in use, the table has the name of the framework, and what returns the wrapper for each function.
 _HOOKS: dict[str, tuple[str, dict[str, Callable]]] = {
+    "concurrent.futures": ("Python", {"concurrent.futures.ThreadPoolExecutor.submit": _watch_executor}),
     "starlette.routing": ("Starlette", {
         "starlette.routing.Router.__call__": _watch_router,
         "starlette.routing.Route.handle": _hook(_on_starlette_route),
         "starlette.background.BackgroundTask.__call__": _watch_background}),
+    "starlette.applications": ("Starlette", {"starlette.applications.Starlette.__call__": _hook(_Watch.prepare)}),
     "fastapi": ("FastAPI", {
         "fastapi.routing.solve_dependencies": _hook(_on_fastapi_dependencies),
         "fastapi.routing.run_endpoint_function": _hook(lambda watch, dependant, **_: watch.enter(dependant.call)),
@@ -2537,6 +2599,8 @@ _HOOKS: dict[str, tuple[str, dict[str, Callable]]] = {
         "flask.Flask.handle_exception": _hook(_on_error)}),
     "flask.views": ("Flask", {"flask.views.MethodView.dispatch_request": _hook()}),
     "django.core.handlers.base": ("Django", {
+        "django.core.handlers.base.BaseHandler.get_response": _hook(_Watch.prepare),
+        "django.core.handlers.base.BaseHandler.get_response_async": _hook(_Watch.prepare),
         "django.core.handlers.base.BaseHandler.resolve_request": _hook(_Watch.prepare),
         "django.core.handlers.base.BaseHandler.make_view_atomic": _hook(_on_django_view),
         "django.core.handlers.base.BaseHandler.process_exception_by_middleware": _hook(_on_error),
@@ -3171,6 +3235,11 @@ def _encode_found_step(found: Any, log: logging.Logger, has_happened: bool = Fal
     return _store_result(found, log, check)[0]
 
 
+def _lookup_time(timeout: float) -> float:
+    """Returns the time limit of a lookup, as in the questions of a node."""
+    return min(max(timeout, 1), 10)
+
+
 def _is_empty(found: Any) -> bool:
     """Reports whether a value is what a query returns if it finds nothing."""
     return not found or isinstance(found, Mapping) and any(found.get(name) == [] for name in ("rows", "data"))
@@ -3340,6 +3409,7 @@ class Operation:
     stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
     outlasts_timeout = False  # The lease is still renewed after the timeout.
     has_steps = False  # It has effects only in steps.
+    has_lookup = False
     declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
     would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
     _ahead: _Member | None = None  # the first try of its next call, if an event loop has already made that
@@ -3824,7 +3894,8 @@ def _submit(loop: asyncio.AbstractEventLoop, function: Callable[[], Any]) -> Non
     # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to the
     # number of threads. They start when they are needed.
     try:
-        _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
+        pool = _shared(ThreadPoolExecutor, 10_000, "onced")
+        contextvars.Context().run(pool.submit, function)  # A batch must not inherit the operation of one of its calls.
     except RuntimeError:
         if not threading.main_thread().is_alive():  # The process is ending.
             raise
@@ -3939,6 +4010,7 @@ class _SettlingOperation(Operation):
         if policy.timeout and (self.outlasts_timeout or policy.steps):
             options["_limit"] = policy.timeout
         if policy.lookup:
+            self.has_lookup = True
             options["lookup"] = policy.lookup.describe(account, policy.by_account)
         if policy.order:
             options["pays"] = policy.order.field()
@@ -3987,6 +4059,13 @@ class _SettlingOperation(Operation):
             if wait or status != "unknown":  # A lookup that has outlasted its question would only do so again.
                 status = order.status(self.client, _seconds("within", question["within"]))
             self.options["pays"] = order.field(token=question["token"], status=status)
+
+    def look_up(self) -> tuple[str, Any, str]:
+        """Asks the lookup about this attempt, whose handler has responded. Returns the arguments of end."""
+        assert self.policy.lookup
+        asked = {**self.options, "key": self.key, "attempt": self.attempt, "within": _lookup_time(self.timeout)}
+        answer, _ = self.policy.lookup.ask(asked, self.account, self.loop)
+        return answer["outcome"].replace("_", "-"), answer.get("response"), answer.get("reason", "")
 
     def reserve_again(self) -> bool:
         self.options.pop("lookup", None)  # This process knows the outcome.
@@ -4311,9 +4390,8 @@ class _StepOperation(_SettlingOperation):
         if body is not None or _values(headers, "onced-erased") or not self.policy.lookup:
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
-        limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
         finder = _Finder(self.client, self.policy.lookup.function, functools.partial(_encode_found_step, has_happened=True))
-        answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
+        answer, found = finder.ask({**record, "within": _lookup_time(self.timeout)}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"
             raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")
@@ -6857,6 +6935,11 @@ class _Recorder:
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
         return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
+    def may_follow_effect(self) -> bool:
+        """Reports whether the response looks like that of a login check or a rate limiter, but can be the handler's."""
+        return (self.status in (401, 429) and not _values(self.headers, "onced-outcome")
+                and self.operation.watch.started is not False)
+
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
         if self.operation.stopped:
@@ -6891,6 +6974,8 @@ class _Recorder:
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:
             return "unknown", f"{reason} after the exception {raised}"
+        if self.status == 429 and watch.may_miss_error() and not self.operation.has_lookup:
+            return "unknown", f"{reason}, perhaps after an exception; if nothing has happened, set Onced-Outcome: not-executed"
         if releases:
             return "not-executed", ""
         if opens_guard and (raised := self.operation.watch.surprise(self.status)):  # It can be a bug after the charge.
@@ -6940,7 +7025,7 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
-    stopped, has_steps = None, False  # as in Operation
+    stopped, has_steps, has_lookup = None, False, False  # as in Operation
 
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request
@@ -7720,7 +7805,10 @@ class _Middleware:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, stored, reason = _ending or self.ending(recorder, request)
         status, headers = recorder.status, _end_to_end(recorder.headers)
-        operation.end(outcome, stored, reason)
+        if outcome == "not-executed" and operation.has_lookup and recorder.may_follow_effect():
+            operation.end(*operation.look_up())  # The client still gets the response of the handler.
+        else:
+            operation.end(outcome, stored, reason)
         operation.record_or_continue()
         if operation.stopped:
             reply = self.refuse(operation.stopped, request=request)
@@ -8042,7 +8130,7 @@ class ASGIMiddleware(_Middleware):
                                if not name.startswith("http.response.")}
         _current.set(operation)
         operation.watch.before_background = finish_if_final
-        _watch_route(scope, operation.watch)
+        _watch_route(scope, operation.watch, self.in_starlette)
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
@@ -8217,7 +8305,7 @@ async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, r
     if not observation.operation:
         return await middleware.app(request.context, receive_again, send)
     watch.before_background = watch.before_background or finish_if_final
-    _watch_route(request.context, watch)
+    _watch_route(request.context, watch, middleware.in_starlette)
     with observation.running():
         await middleware.app(request.context, receive_again, tap)
     recorder.cut_short = not complete

@@ -239,6 +239,8 @@ def check_response(onced, case, file, send):
 
     def handle():
         runs.append(1)
+        if operation := onced.current_operation():
+            operation.watch.start()  # as the hooks of a framework do, which would also see an exception
         handler = case["handler"]
         if handler.get("throws"):
             raise RuntimeError("the handler fails")

@@ -192,7 +192,7 @@ class ASGIMiddleware(_Middleware):
                                if not name.startswith("http.response.")}
         _current.set(operation)
         operation.watch.before_background = finish_if_final
-        _watch_route(scope, operation.watch)
+        _watch_route(scope, operation.watch, self.in_starlette)
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
@@ -367,7 +367,7 @@ async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, r
     if not observation.operation:
         return await middleware.app(request.context, receive_again, send)
     watch.before_background = watch.before_background or finish_if_final
-    _watch_route(request.context, watch)
+    _watch_route(request.context, watch, middleware.in_starlette)
     with observation.running():
         await middleware.app(request.context, receive_again, tap)
     recorder.cut_short = not complete

@@ -10,6 +10,7 @@ import socket
 import sys
 import traceback
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from ._errors import NotExecuted, OncedError, _is_guard_refusal
@@ -40,6 +41,7 @@ class _Watch(_Frame):
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
+        self.has_hidden_error = False  # See _watch_closure.
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -79,6 +81,13 @@ class _Watch(_Frame):
         late = [] if self.started is False else [name for module, (name, _) in _HOOKS.items()
                                                  if module not in self.hooked and sys.modules.get(module)]
         return next(iter(_unhookable_frameworks() + late), None)
+
+    def may_miss_error(self) -> bool:
+        """Reports whether code without hooks can have turned an exception of the handler into a response."""
+        return self.has_hidden_error or self.started is None and not self.has_view
+
+    def hide(self, _error: BaseException) -> None:
+        self.has_hidden_error = True
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
@@ -121,16 +130,16 @@ def _is_failed_call(error: BaseException) -> bool:
     return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
 
 
-def _observed(function: Callable, on_call: Callable) -> Callable:
-    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
-    the function is noted. At other times, the wrapper only calls the function."""
+def _observed(function: Callable, on_call: Callable, on_error: Callable = _Watch.note) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and on_error receives
+    it with an exception. At other times, the wrapper only calls the function."""
 
     def begin(args: tuple, kwargs: dict) -> Callable:
         operation = _current.get()
         if operation is None:
             return lambda error: None
         on_call(operation.watch, *args, **kwargs)
-        return operation.watch.note
+        return functools.partial(on_error, operation.watch)
 
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         note = begin(args, kwargs)
@@ -162,7 +171,8 @@ def _report_start(view: Any) -> Any:
     decorator = None
     while hasattr(view, "__wrapped__"):
         decorator, view = view, view.__wrapped__
-    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
+    _watch_closure(getattr(view, "__func__", view))
+    if not _is_plain_function(view):
         return None
     code, found = view.__code__, False
     for cell in getattr(decorator, "__closure__", None) or ():
@@ -174,6 +184,33 @@ def _report_start(view: Any) -> Any:
             if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
                 found = True
     return code if found else None
+
+
+def _is_plain_function(value: Any) -> bool:
+    return inspect.isfunction(value) and not value.__code__.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+
+
+def _watch_closure(view: Any) -> None:
+    """Sees the exceptions of a handler inside a decorator without functools.wraps.
+
+    Such a decorator has received the handler as a parameter, and takes the same arguments. The same can be true of a
+    function that checks a signature, so these exceptions only cast doubt on a 429.
+    """
+    if not inspect.isfunction(view):
+        return
+    for name, cell in zip(view.__code__.co_freevars, view.__closure__ or ()):
+        with contextlib.suppress(ValueError):  # The cell is empty.
+            inner = cell.cell_contents
+            if not _is_plain_function(inner) or inner.__name__ == name or vars(inner).get("onced_wrapper") is inner:
+                continue
+            takes_any = view.__code__.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
+            if takes_any or view.__code__.co_argcount == inner.__code__.co_argcount:
+                cell.cell_contents = _observed(inner, _ignore, _Watch.hide)
+                _watch_closure(inner)
+
+
+def _ignore(*_: Any, **__: Any) -> None:
+    pass
 
 
 def _watch_router(call: Callable, _module: str) -> Callable:
@@ -188,6 +225,7 @@ def _watch_router(call: Callable, _module: str) -> Callable:
         watch, status, answered = operation.watch, 0, False
         earlier = sys.exc_info()[1]
         watch.answered = 0
+        watch.started = watch.started or None  # until the hook of a route is called, which a mounted application can lack
 
         async def send_and_watch(message: dict) -> None:
             nonlocal status, answered
@@ -221,8 +259,10 @@ def _watch_tables(scope: dict, note: Callable[[], None]) -> None:
     scope["starlette.exception_handlers"] = tuple(_WatchedTable(table, note) for table in tables)
 
 
-def _watch_route(scope: dict, watch: _Watch) -> None:
-    """Sees the exceptions for the middleware of a single route or router, which runs after the hook in _watch_router."""
+def _watch_route(scope: dict, watch: _Watch, in_starlette: bool) -> None:
+    """Makes up for the hooks that come before a middleware inside an application, a router, or a single route."""
+    if in_starlette:
+        watch.prepare()
     if "starlette.exception_handlers" in scope or "router" in scope:
         _watch_tables(scope, lambda: None if watch.answered else _on_error(watch, sys.exc_info()[1]))
     if inspect.isroutine(getattr(scope.get("route"), "endpoint", None)):
@@ -241,6 +281,27 @@ def _watch_background(call: Callable, _module: str) -> Callable:
         await call(task)
 
     return wrapper
+
+
+def _watch_executor(submit: Callable, _module: str) -> Callable:
+    """Wraps the submit of a thread pool, which loses the context. A handler must learn of the errors of its inner calls."""
+
+    @functools.wraps(submit)
+    def wrapper(pool: Any, function: Callable, /, *args: Any, **kwargs: Any) -> Any:
+        operation = _current.get()
+        if operation is not None and type(pool) is ThreadPoolExecutor:  # A subclass can pickle the function.
+            function = functools.partial(_call_for, operation, function)
+        return submit(pool, function, *args, **kwargs)
+
+    return wrapper
+
+
+def _call_for(operation: Any, function: Callable, /, *args: Any, **kwargs: Any) -> Any:
+    token = _current.set(operation)
+    try:
+        return function(*args, **kwargs)
+    finally:
+        _current.reset(token)
 
 
 class _WatchedTable(dict):
@@ -343,7 +404,7 @@ def _is_rest_framework(view: Callable) -> bool:
     return hasattr(getattr(view, "cls", None), "initialize_request")
 
 
-def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
+def _hook(on_call: Callable = _ignore) -> Callable:
     """Returns what wraps a function of a framework. If on_call fails, the framework is not as it was tested."""
 
     def wrap(function: Callable, module: str) -> Callable:
@@ -362,10 +423,12 @@ def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
 # has a handler. So these functions are wrapped when an operation first needs them. For each module that shows that a
 # framework is in use, the table has the name of the framework, and what returns the wrapper for each function.
 _HOOKS: dict[str, tuple[str, dict[str, Callable]]] = {
+    "concurrent.futures": ("Python", {"concurrent.futures.ThreadPoolExecutor.submit": _watch_executor}),
     "starlette.routing": ("Starlette", {
         "starlette.routing.Router.__call__": _watch_router,
         "starlette.routing.Route.handle": _hook(_on_starlette_route),
         "starlette.background.BackgroundTask.__call__": _watch_background}),
+    "starlette.applications": ("Starlette", {"starlette.applications.Starlette.__call__": _hook(_Watch.prepare)}),
     "fastapi": ("FastAPI", {
         "fastapi.routing.solve_dependencies": _hook(_on_fastapi_dependencies),
         "fastapi.routing.run_endpoint_function": _hook(lambda watch, dependant, **_: watch.enter(dependant.call)),
@@ -376,6 +439,8 @@ _HOOKS: dict[str, tuple[str, dict[str, Callable]]] = {
         "flask.Flask.handle_exception": _hook(_on_error)}),
     "flask.views": ("Flask", {"flask.views.MethodView.dispatch_request": _hook()}),
     "django.core.handlers.base": ("Django", {
+        "django.core.handlers.base.BaseHandler.get_response": _hook(_Watch.prepare),
+        "django.core.handlers.base.BaseHandler.get_response_async": _hook(_Watch.prepare),
         "django.core.handlers.base.BaseHandler.resolve_request": _hook(_Watch.prepare),
         "django.core.handlers.base.BaseHandler.make_view_atomic": _hook(_on_django_view),
         "django.core.handlers.base.BaseHandler.process_exception_by_middleware": _hook(_on_error),

@@ -182,6 +182,11 @@ def _encode_found_step(found: Any, log: logging.Logger, has_happened: bool = Fal
     return _store_result(found, log, check)[0]
 
 
+def _lookup_time(timeout: float) -> float:
+    """Returns the time limit of a lookup, as in the questions of a node."""
+    return min(max(timeout, 1), 10)
+
+
 def _is_empty(found: Any) -> bool:
     """Reports whether a value is what a query returns if it finds nothing."""
     return not found or isinstance(found, Mapping) and any(found.get(name) == [] for name in ("rows", "data"))

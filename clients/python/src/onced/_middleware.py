@@ -461,7 +461,10 @@ class _Middleware:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, stored, reason = _ending or self.ending(recorder, request)
         status, headers = recorder.status, _end_to_end(recorder.headers)
-        operation.end(outcome, stored, reason)
+        if outcome == "not-executed" and operation.has_lookup and recorder.may_follow_effect():
+            operation.end(*operation.look_up())  # The client still gets the response of the handler.
+        else:
+            operation.end(outcome, stored, reason)
         operation.record_or_continue()
         if operation.stopped:
             reply = self.refuse(operation.stopped, request=request)

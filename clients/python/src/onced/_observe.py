@@ -64,7 +64,7 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
-    stopped, has_steps = None, False  # as in Operation
+    stopped, has_steps, has_lookup = None, False, False  # as in Operation
 
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request

@@ -51,6 +51,7 @@ class Operation:
     stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
     outlasts_timeout = False  # The lease is still renewed after the timeout.
     has_steps = False  # It has effects only in steps.
+    has_lookup = False
     declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
     would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
     _ahead: _Member | None = None  # the first try of its next call, if an event loop has already made that

@@ -94,6 +94,11 @@ class _Recorder:
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
         return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
+    def may_follow_effect(self) -> bool:
+        """Reports whether the response looks like that of a login check or a rate limiter, but can be the handler's."""
+        return (self.status in (401, 429) and not _values(self.headers, "onced-outcome")
+                and self.operation.watch.started is not False)
+
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
         if self.operation.stopped:
@@ -128,6 +133,8 @@ class _Recorder:
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:
             return "unknown", f"{reason} after the exception {raised}"
+        if self.status == 429 and watch.may_miss_error() and not self.operation.has_lookup:
+            return "unknown", f"{reason}, perhaps after an exception; if nothing has happened, set Onced-Outcome: not-executed"
         if releases:
             return "not-executed", ""
         if opens_guard and (raised := self.operation.watch.surprise(self.status)):  # It can be a bug after the charge.

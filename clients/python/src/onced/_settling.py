@@ -11,6 +11,7 @@ from ._callbacks import _loop
 from ._durations import _seconds
 from ._errors import OncedError, _Asked
 from ._limits import RECORD_TIMEOUT
+from ._lookups import _lookup_time
 from ._notices import UnknownOutcome, _notify
 from ._operation import Operation, _ending_after
 from ._threadpool import _watch_threadpool
@@ -34,6 +35,7 @@ class _SettlingOperation(Operation):
         if policy.timeout and (self.outlasts_timeout or policy.steps):
             options["_limit"] = policy.timeout
         if policy.lookup:
+            self.has_lookup = True
             options["lookup"] = policy.lookup.describe(account, policy.by_account)
         if policy.order:
             options["pays"] = policy.order.field()
@@ -82,6 +84,13 @@ class _SettlingOperation(Operation):
             if wait or status != "unknown":  # A lookup that has outlasted its question would only do so again.
                 status = order.status(self.client, _seconds("within", question["within"]))
             self.options["pays"] = order.field(token=question["token"], status=status)
+
+    def look_up(self) -> tuple[str, Any, str]:
+        """Asks the lookup about this attempt, whose handler has responded. Returns the arguments of end."""
+        assert self.policy.lookup
+        asked = {**self.options, "key": self.key, "attempt": self.attempt, "within": _lookup_time(self.timeout)}
+        answer, _ = self.policy.lookup.ask(asked, self.account, self.loop)
+        return answer["outcome"].replace("_", "-"), answer.get("response"), answer.get("reason", "")
 
     def reserve_again(self) -> bool:
         self.options.pop("lookup", None)  # This process knows the outcome.

@@ -23,7 +23,7 @@ from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._forks import _freed_in_children
 from ._greenlets import _GreenCondition
 from ._limits import CALL_TIMEOUT
-from ._lookups import Question, _Finder, _check_name, _encode_found_step
+from ._lookups import Question, _Finder, _check_name, _encode_found_step, _lookup_time
 from ._nesting import _NotingError
 from ._notices import _Notices
 from ._once import _check_function, _run, _run_async
@@ -314,9 +314,8 @@ class _StepOperation(_SettlingOperation):
         if body is not None or _values(headers, "onced-erased") or not self.policy.lookup:
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
-        limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
         finder = _Finder(self.client, self.policy.lookup.function, functools.partial(_encode_found_step, has_happened=True))
-        answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
+        answer, found = finder.ask({**record, "within": _lookup_time(self.timeout)}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"
             raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")

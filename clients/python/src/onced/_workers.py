@@ -82,7 +82,8 @@ def _submit(loop: asyncio.AbstractEventLoop, function: Callable[[], Any]) -> Non
     # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to the
     # number of threads. They start when they are needed.
     try:
-        _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
+        pool = _shared(ThreadPoolExecutor, 10_000, "onced")
+        contextvars.Context().run(pool.submit, function)  # A batch must not inherit the operation of one of its calls.
     except RuntimeError:
         if not threading.main_thread().is_alive():  # The process is ending.
             raise
