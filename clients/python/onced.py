@@ -448,6 +448,10 @@ def _is_guard_refusal(error: BaseException) -> bool:
     return isinstance(error, OncedError) and str(error.code).startswith("guard_")
 
 
+def _order_is_paid() -> OncedError:
+    return OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+
+
 def _too_large(limit: int) -> OncedError:
     return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
 
@@ -5350,7 +5354,7 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
         raise ValueError("lookup requires lookup_name: a name that all instances of this service share and that nothing "
                          'else in the cluster uses, such as "shop/charge"')
     if observes and steps:
-        raise ValueError('steps cannot be used with mode="observe", because an observed handler has no reservation; '
+        raise ValueError('steps requires mode="protect", because an observed handler has no reservation; '
                          "remove one of them")
     if observes:
         return _Policy(timeout, for_requests=True)
@@ -6836,7 +6840,7 @@ def _find_without_order(operation: Operation, wait: float, no_order: OncedError)
                 return redirect
             raise OncedError("idempotency_conflict", "the key was first used for a different request")
         if record.get("order_status") == "paid":  # Its response is a placeholder.
-            raise OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+            raise _order_is_paid()
         if record["state"] == "completed":
             return record
         if record["state"] != "in_progress":
@@ -6994,6 +6998,8 @@ def _misleads(status, outcome, follows_another) -> bool:
 #
 # With mode="observe", every request reaches its handler, and every response its client, as without the middleware.
 # Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
+#
+# mode="emergency" has one difference: a request with pays runs only if the lookup of its order allows it.
 
 _MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
 _OBSERVED_LOOKUP_TIME = 1  # seconds for which the lookup of its order can delay a request
@@ -7004,6 +7010,9 @@ _FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
 # What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
 _OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
                      "key_expired": "refused", "guard_already_done": "guarded"}
+
+# After these errors, the order of a request can still be determined.
+_NO_IDENTITY = "idempotency_key_required", "idempotency_key_invalid", "unauthenticated"
 
 
 class _Observer:
@@ -7033,7 +7042,9 @@ class _Observation:
         self.outer = _current.get()  # The hooks report to only one middleware.
         self.watch: _Watch = self.outer.watch if self.outer else _Watch()
         self.recorder = _Recorder(middleware.max_response, self)
+        self.is_admitted = False  # The functions of step 1 have succeeded.
         self.operation: Operation | None = None  # None if the request is not recorded
+        self.checks_order = middleware.mode == "emergency" and bool(route.labeler and route.labeler.pays)
         self.lock = threading.Lock()
         self.ended_at = 0.0
         self.settled = False  # The request has the reservation, or no longer tries to get it.
@@ -7042,30 +7053,54 @@ class _Observation:
 
     @contextlib.contextmanager
     def identifying(self) -> Iterator[None]:
-        """Surrounds step 1, whose errors do not reach the client."""
+        """Surrounds step 1, whose errors reach the client only if they keep its order from being checked."""
         try:
             yield
         except _Unprotected:
-            pass
+            self.checks_order = False
         except Exception as error:
+            if self.checks_order and getattr(error, "code", None) not in _NO_IDENTITY:
+                raise
             if not isinstance(error, OncedError):
                 self.middleware.log.exception("an observed request is not recorded")
             self.count("refused")
 
     def check_key(self) -> None:
         """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
-        if not self.request._key_function:
+        if not self.request._key_function and not self.checks_order:
             parse_key(_values(self.request.headers, "idempotency-key"))
 
-    def begin(self, account: Any) -> None:
-        """Starts to reserve the key."""
-        operation, observer = self.middleware.prepare(self.route, self.request, account), self.observer
+    def check_order(self) -> str:
+        """Returns the status of the order, or raises the refusal of the request. It needs no cluster."""
+        if not self.request._order:  # The request has no key or no account.
+            self.middleware.find_order(self.request)
+        status = self.request._order.status(self.middleware.client, _lookup_time(self.middleware.timeout))
+        if status in ("unpaid", "failed"):
+            return status
+        self.count("guarded")
+        if status == "paid":
+            raise _order_is_paid()
+        raise OncedError("guard_in_progress", "The order may be paid. Send the request again with the same key.", retry_after=1)
+
+    def admit(self, account: Any) -> None:
+        self.account, self.is_admitted = account, True
+
+    def begin(self) -> None:
+        """Checks the order in an emergency, and starts to reserve the key if step 1 has succeeded."""
+        status = self.checks_order and self.check_order()
+        self.checks_order = False
+        if self.is_admitted:
+            with self.identifying():
+                self.start(self.middleware.prepare(self.route, self.request, self.account), status)
+
+    def start(self, operation: Operation, status: str | bool) -> None:
+        observer = self.observer
         if isinstance(self.outer, _Observation) and self.outer.has_key_of(operation):
             return  # The middleware is used twice.
         if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
             return self.count("unrecorded")
         if order := self.request._order:  # After the start of the handler, the lookup could find its payment.
-            operation.options["pays"] = order.field(status=order.status(operation.client, _OBSERVED_LOOKUP_TIME))
+            operation.options["pays"] = order.field(status=status or order.status(operation.client, _OBSERVED_LOOKUP_TIME))
             operation.start()
         self.watch.hooked = _install_hooks()
         with self.lock:
@@ -7426,7 +7461,8 @@ class _Middleware:
         has an Idempotency-Key, it also covers PUT and DELETE, but without key, labels, guards, pays, lookup, and steps.
         Such a request also matches with a final .json or .xml, and is refused if it joins calls with commas.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
-        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
+        first one with each key is recorded, and the cluster counts the duplicates. "emergency" is the same, but a
+        request with pays runs only if the lookup of its order says "unpaid" or "failed". The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
@@ -7488,8 +7524,8 @@ class _Middleware:
             raise ValueError("keep_headers has no effect with omit_response, which stores no headers; remove one of them")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        if mode not in ("protect", "observe"):
-            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
+        if mode not in ("protect", "observe", "emergency"):
+            raise ValueError(f'mode is {mode!r}; expected "protect", "observe", or "emergency"')
         if account != "shared" and not callable(account):
             raise ValueError(_NO_ACCOUNT % (account,))
         if key is not None and not callable(key):
@@ -7497,7 +7533,7 @@ class _Middleware:
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
-        self.observes = mode == "observe"
+        self.mode, self.observes = mode, mode != "protect"
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
@@ -7616,14 +7652,19 @@ class _Middleware:
                 found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
             request.label_fields = labeler.fields(request, found)
             if labeler.pays:
-                with labeler.finding_order():
-                    order = self.call_with_body(labeler.order_function, request)
-                self._use_order(request, order)
+                self.find_order(request)
         return account
 
+    def find_order(self, request: Request) -> None:
+        labeler = request.route.labeler
+        with labeler.finding_order():
+            order = self.call_with_body(labeler.order_function, request)
+        self._use_order(request, order)
+
     def _use_order(self, request: Request, order: Any) -> None:
+        in_thread = self._looks_up_in_thread or self.mode == "observe"
         try:
-            request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+            request._order = _Order(request.route.labeler.pays, order, in_thread, self._run_lookup)
         except OncedError as error:
             if self.observes:  # There is nothing to replay.
                 raise
@@ -7658,7 +7699,7 @@ class _Middleware:
 
     def call_with_body(self, function: Callable, request: Request) -> Any:
         """Calls a function that can read the body, and can be asynchronous."""
-        raise NotImplementedError
+        return _call_in_loop(lambda: function(request), CALL_TIMEOUT)
 
     @contextlib.contextmanager
     def finding_key(self, request: Request) -> Iterator[None]:
@@ -8112,9 +8153,9 @@ class ASGIMiddleware(_Middleware):
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
                 if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head(request))
+                    await channel.put(_start_message(recorder.status, recorder.head(request)))
                 if data:
-                    await channel.send_body(data)
+                    await channel.put({"type": "http.response.body", "body": data, "more_body": True})
                 if not message.get("more_body") and not complete:
                     complete = True
                     await finish_if_final()
@@ -8224,17 +8265,19 @@ class _Channel:
         self.sent.set()
 
     async def send_reply(self, reply: _Reply) -> None:
-        if not reply.streamed:
-            await self.send_start(reply.status, reply.all_headers())
-        await self.send_body(reply.body, more=False)
+        for message in _messages_of(reply):
+            await self.put(message)
         self.replied = True
 
-    async def send_start(self, status, headers):
-        headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
-        await self.put({"type": "http.response.start", "status": status, "headers": headers})
 
-    async def send_body(self, data, more=True):
-        await self.put({"type": "http.response.body", "body": data, "more_body": more})
+def _start_message(status: int, headers: list) -> dict:
+    encoded = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
+    return {"type": "http.response.start", "status": status, "headers": encoded}
+
+
+def _messages_of(reply: _Reply) -> list[dict]:
+    start = [] if reply.streamed else [_start_message(reply.status, reply.all_headers())]
+    return [*start, {"type": "http.response.body", "body": reply.body, "more_body": False}]
 
 
 async def _pass_asgi(app: Callable, passage: _Passage, scope: dict, receive: Callable, send: Callable) -> None:
@@ -8298,7 +8341,14 @@ async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, r
             if length.isdecimal() and int(length) > middleware.max_request:
                 raise _too_large(middleware.max_request)
             request.body = await read_body()
-            await _in_thread(observation.begin, await middleware.admit_async(request))
+            observation.admit(await middleware.admit_async(request))
+        if observation.checks_order:
+            _loop.set(asyncio.get_running_loop())
+        await _in_thread(observation.begin)
+    except OncedError as error:
+        for message in _messages_of(middleware.refuse(error, request=request)):
+            await send(message)
+        return
     except BaseException:
         observation.end("not-executed")
         raise
@@ -8626,12 +8676,16 @@ def _observe_wsgi(middleware: WSGIMiddleware, observation: _Observation, start_r
     request, recorder = observation.request, observation.recorder
     environ = request.context
     source = environ["wsgi.input"] = _Rewindable(environ["wsgi.input"])
-    with observation.identifying():
-        observation.check_key()
-        if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
-            raise _too_large(middleware.max_request)
-        request.body = middleware.read_body(environ)
-        observation.begin(middleware.admit(request))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
+                raise _too_large(middleware.max_request)
+            request.body = middleware.read_body(environ)
+            observation.admit(middleware.admit(request))
+        observation.begin()
+    except OncedError as error:
+        return [middleware.refuse(error, request=request).start_wsgi(start_response)]
     is_whole = 0 < len(request.body) <= middleware.max_request
     environ["wsgi.input"] = io.BytesIO(request.body) if is_whole else source.rewind()
     if not observation.operation:
@@ -8949,10 +9003,14 @@ def _pass_django(app: Callable, passage: _Passage, request: Any) -> Any:
 
 def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
     found = observation.request
-    with observation.identifying():
-        observation.check_key()
-        found.body = middleware.read_body(found.context)
-        observation.begin(middleware.admit(found))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            found.body = middleware.read_body(found.context)
+            observation.admit(middleware.admit(found))
+        observation.begin()
+    except OncedError as error:
+        return middleware.respond(middleware.refuse(error, request=found))
     if not observation.operation:
         return middleware.app(found.context)
     with observation.running():

@@ -290,7 +290,7 @@ class AsyncMemoryClient(AsyncClient):
 
 @type_check_only
 class _MiddlewareOptions(TypedDict, total=False):
-    mode: Literal["protect", "observe"]
+    mode: Literal["protect", "observe", "emergency"]
     nodes: _Nodes | None
     token: str | None
     cluster_id: str | None

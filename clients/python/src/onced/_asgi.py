@@ -174,9 +174,9 @@ class ASGIMiddleware(_Middleware):
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
                 if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head(request))
+                    await channel.put(_start_message(recorder.status, recorder.head(request)))
                 if data:
-                    await channel.send_body(data)
+                    await channel.put({"type": "http.response.body", "body": data, "more_body": True})
                 if not message.get("more_body") and not complete:
                     complete = True
                     await finish_if_final()
@@ -286,17 +286,19 @@ class _Channel:
         self.sent.set()
 
     async def send_reply(self, reply: _Reply) -> None:
-        if not reply.streamed:
-            await self.send_start(reply.status, reply.all_headers())
-        await self.send_body(reply.body, more=False)
+        for message in _messages_of(reply):
+            await self.put(message)
         self.replied = True
 
-    async def send_start(self, status, headers):
-        headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
-        await self.put({"type": "http.response.start", "status": status, "headers": headers})
 
-    async def send_body(self, data, more=True):
-        await self.put({"type": "http.response.body", "body": data, "more_body": more})
+def _start_message(status: int, headers: list) -> dict:
+    encoded = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
+    return {"type": "http.response.start", "status": status, "headers": encoded}
+
+
+def _messages_of(reply: _Reply) -> list[dict]:
+    start = [] if reply.streamed else [_start_message(reply.status, reply.all_headers())]
+    return [*start, {"type": "http.response.body", "body": reply.body, "more_body": False}]
 
 
 async def _pass_asgi(app: Callable, passage: _Passage, scope: dict, receive: Callable, send: Callable) -> None:
@@ -360,7 +362,14 @@ async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, r
             if length.isdecimal() and int(length) > middleware.max_request:
                 raise _too_large(middleware.max_request)
             request.body = await read_body()
-            await _in_thread(observation.begin, await middleware.admit_async(request))
+            observation.admit(await middleware.admit_async(request))
+        if observation.checks_order:
+            _loop.set(asyncio.get_running_loop())
+        await _in_thread(observation.begin)
+    except OncedError as error:
+        for message in _messages_of(middleware.refuse(error, request=request)):
+            await send(message)
+        return
     except BaseException:
         observation.end("not-executed")
         raise

@@ -317,10 +317,14 @@ def _pass_django(app: Callable, passage: _Passage, request: Any) -> Any:
 
 def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
     found = observation.request
-    with observation.identifying():
-        observation.check_key()
-        found.body = middleware.read_body(found.context)
-        observation.begin(middleware.admit(found))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            found.body = middleware.read_body(found.context)
+            observation.admit(middleware.admit(found))
+        observation.begin()
+    except OncedError as error:
+        return middleware.respond(middleware.refuse(error, request=found))
     if not observation.operation:
         return middleware.app(found.context)
     with observation.running():

@@ -86,6 +86,10 @@ def _is_guard_refusal(error: BaseException) -> bool:
     return isinstance(error, OncedError) and str(error.code).startswith("guard_")
 
 
+def _order_is_paid() -> OncedError:
+    return OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+
+
 def _too_large(limit: int) -> OncedError:
     return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
 

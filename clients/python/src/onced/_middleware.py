@@ -19,7 +19,7 @@ from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks, _unhookable_frameworks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
 from ._labeling import _Labeler, _guarded_matches, _mount_of, _routes_of
-from ._limits import NAVIGATION_WAIT
+from ._limits import CALL_TIMEOUT, NAVIGATION_WAIT
 from ._lookups import _FoundResponses
 from ._noorder import _find_without_order
 from ._observe import _Observation, _Observer
@@ -82,7 +82,8 @@ class _Middleware:
         has an Idempotency-Key, it also covers PUT and DELETE, but without key, labels, guards, pays, lookup, and steps.
         Such a request also matches with a final .json or .xml, and is refused if it joins calls with commas.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
-        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
+        first one with each key is recorded, and the cluster counts the duplicates. "emergency" is the same, but a
+        request with pays runs only if the lookup of its order says "unpaid" or "failed". The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
@@ -144,8 +145,8 @@ class _Middleware:
             raise ValueError("keep_headers has no effect with omit_response, which stores no headers; remove one of them")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        if mode not in ("protect", "observe"):
-            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
+        if mode not in ("protect", "observe", "emergency"):
+            raise ValueError(f'mode is {mode!r}; expected "protect", "observe", or "emergency"')
         if account != "shared" and not callable(account):
             raise ValueError(_NO_ACCOUNT % (account,))
         if key is not None and not callable(key):
@@ -153,7 +154,7 @@ class _Middleware:
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
-        self.observes = mode == "observe"
+        self.mode, self.observes = mode, mode != "protect"
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
@@ -272,14 +273,19 @@ class _Middleware:
                 found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
             request.label_fields = labeler.fields(request, found)
             if labeler.pays:
-                with labeler.finding_order():
-                    order = self.call_with_body(labeler.order_function, request)
-                self._use_order(request, order)
+                self.find_order(request)
         return account
 
+    def find_order(self, request: Request) -> None:
+        labeler = request.route.labeler
+        with labeler.finding_order():
+            order = self.call_with_body(labeler.order_function, request)
+        self._use_order(request, order)
+
     def _use_order(self, request: Request, order: Any) -> None:
+        in_thread = self._looks_up_in_thread or self.mode == "observe"
         try:
-            request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+            request._order = _Order(request.route.labeler.pays, order, in_thread, self._run_lookup)
         except OncedError as error:
             if self.observes:  # There is nothing to replay.
                 raise
@@ -314,7 +320,7 @@ class _Middleware:
 
     def call_with_body(self, function: Callable, request: Request) -> Any:
         """Calls a function that can read the body, and can be asynchronous."""
-        raise NotImplementedError
+        return _call_in_loop(lambda: function(request), CALL_TIMEOUT)
 
     @contextlib.contextmanager
     def finding_key(self, request: Request) -> Iterator[None]:

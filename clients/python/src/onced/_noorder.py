@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from ._errors import OncedError
+from ._errors import OncedError, _order_is_paid
 from ._operation import Operation
 
 _RECORD_POLL_INTERVAL = 0.2  # seconds
@@ -27,7 +27,7 @@ def _find_without_order(operation: Operation, wait: float, no_order: OncedError)
                 return redirect
             raise OncedError("idempotency_conflict", "the key was first used for a different request")
         if record.get("order_status") == "paid":  # Its response is a placeholder.
-            raise OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+            raise _order_is_paid()
         if record["state"] == "completed":
             return record
         if record["state"] != "in_progress":

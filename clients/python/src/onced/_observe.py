@@ -2,6 +2,8 @@
 
 With mode="observe", every request reaches its handler, and every response its client, as without the middleware.
 Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
+
+mode="emergency" has one difference: a request with pays runs only if the lookup of its order allows it.
 """
 
 from __future__ import annotations
@@ -17,11 +19,12 @@ from typing import TYPE_CHECKING, Any
 
 from ._background import _in_background, _shared
 from ._client import Client
-from ._errors import OncedError, _Unprotected
+from ._errors import OncedError, _Unprotected, _order_is_paid
 from ._greenlets import _await_green
 from ._hooks import _Watch, _current, _install_hooks
 from ._keys import parse_key
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
+from ._lookups import _lookup_time
 from ._operation import Operation, _ending_after
 from ._recorder import _Recorder
 from ._reports import _MAX_ENTRIES, _REPORT_INTERVAL, _REPORT_TIMEOUT
@@ -43,6 +46,9 @@ _FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
 # What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
 _OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
                      "key_expired": "refused", "guard_already_done": "guarded"}
+
+# After these errors, the order of a request can still be determined.
+_NO_IDENTITY = "idempotency_key_required", "idempotency_key_invalid", "unauthenticated"
 
 
 class _Observer:
@@ -72,7 +78,9 @@ class _Observation:
         self.outer = _current.get()  # The hooks report to only one middleware.
         self.watch: _Watch = self.outer.watch if self.outer else _Watch()
         self.recorder = _Recorder(middleware.max_response, self)
+        self.is_admitted = False  # The functions of step 1 have succeeded.
         self.operation: Operation | None = None  # None if the request is not recorded
+        self.checks_order = middleware.mode == "emergency" and bool(route.labeler and route.labeler.pays)
         self.lock = threading.Lock()
         self.ended_at = 0.0
         self.settled = False  # The request has the reservation, or no longer tries to get it.
@@ -81,30 +89,54 @@ class _Observation:
 
     @contextlib.contextmanager
     def identifying(self) -> Iterator[None]:
-        """Surrounds step 1, whose errors do not reach the client."""
+        """Surrounds step 1, whose errors reach the client only if they keep its order from being checked."""
         try:
             yield
         except _Unprotected:
-            pass
+            self.checks_order = False
         except Exception as error:
+            if self.checks_order and getattr(error, "code", None) not in _NO_IDENTITY:
+                raise
             if not isinstance(error, OncedError):
                 self.middleware.log.exception("an observed request is not recorded")
             self.count("refused")
 
     def check_key(self) -> None:
         """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
-        if not self.request._key_function:
+        if not self.request._key_function and not self.checks_order:
             parse_key(_values(self.request.headers, "idempotency-key"))
 
-    def begin(self, account: Any) -> None:
-        """Starts to reserve the key."""
-        operation, observer = self.middleware.prepare(self.route, self.request, account), self.observer
+    def check_order(self) -> str:
+        """Returns the status of the order, or raises the refusal of the request. It needs no cluster."""
+        if not self.request._order:  # The request has no key or no account.
+            self.middleware.find_order(self.request)
+        status = self.request._order.status(self.middleware.client, _lookup_time(self.middleware.timeout))
+        if status in ("unpaid", "failed"):
+            return status
+        self.count("guarded")
+        if status == "paid":
+            raise _order_is_paid()
+        raise OncedError("guard_in_progress", "The order may be paid. Send the request again with the same key.", retry_after=1)
+
+    def admit(self, account: Any) -> None:
+        self.account, self.is_admitted = account, True
+
+    def begin(self) -> None:
+        """Checks the order in an emergency, and starts to reserve the key if step 1 has succeeded."""
+        status = self.checks_order and self.check_order()
+        self.checks_order = False
+        if self.is_admitted:
+            with self.identifying():
+                self.start(self.middleware.prepare(self.route, self.request, self.account), status)
+
+    def start(self, operation: Operation, status: str | bool) -> None:
+        observer = self.observer
         if isinstance(self.outer, _Observation) and self.outer.has_key_of(operation):
             return  # The middleware is used twice.
         if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
             return self.count("unrecorded")
         if order := self.request._order:  # After the start of the handler, the lookup could find its payment.
-            operation.options["pays"] = order.field(status=order.status(operation.client, _OBSERVED_LOOKUP_TIME))
+            operation.options["pays"] = order.field(status=status or order.status(operation.client, _OBSERVED_LOOKUP_TIME))
             operation.start()
         self.watch.hooked = _install_hooks()
         with self.lock:

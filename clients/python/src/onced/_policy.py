@@ -100,7 +100,7 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
         raise ValueError("lookup requires lookup_name: a name that all instances of this service share and that nothing "
                          'else in the cluster uses, such as "shop/charge"')
     if observes and steps:
-        raise ValueError('steps cannot be used with mode="observe", because an observed handler has no reservation; '
+        raise ValueError('steps requires mode="protect", because an observed handler has no reservation; '
                          "remove one of them")
     if observes:
         return _Policy(timeout, for_requests=True)

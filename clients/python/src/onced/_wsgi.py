@@ -228,12 +228,16 @@ def _observe_wsgi(middleware: WSGIMiddleware, observation: _Observation, start_r
     request, recorder = observation.request, observation.recorder
     environ = request.context
     source = environ["wsgi.input"] = _Rewindable(environ["wsgi.input"])
-    with observation.identifying():
-        observation.check_key()
-        if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
-            raise _too_large(middleware.max_request)
-        request.body = middleware.read_body(environ)
-        observation.begin(middleware.admit(request))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
+                raise _too_large(middleware.max_request)
+            request.body = middleware.read_body(environ)
+            observation.admit(middleware.admit(request))
+        observation.begin()
+    except OncedError as error:
+        return [middleware.refuse(error, request=request).start_wsgi(start_response)]
     is_whole = 0 < len(request.body) <= middleware.max_request
     environ["wsgi.input"] = io.BytesIO(request.body) if is_whole else source.rewind()
     if not observation.operation:
