@@ -28,7 +28,8 @@ To notice these exceptions, the middleware wraps a few functions of the framewor
 
 The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
 the client has it, and their errors do not change the outcome. The code after yield in a dependency of FastAPI often
-commits a transaction, so it is a part of the operation, unless the response has background tasks, which run before it.
+commits a transaction, so it is a part of the operation. If background tasks run before it, the client gets the response
+at once, but it is stored only after that code.
 
 Middleware that authenticates clients or adds CORS headers must run before this one. In FastAPI and Starlette, add it
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and
@@ -2199,7 +2200,8 @@ class _Watch(_Frame):
         self.code: Any = None  # of a handler whose decorators run before it starts
         self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
         self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
-        self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
+        self.may_commit = False  # The response is complete, and FastAPI's dependencies still have code to run.
+        self.in_background = False  # A background task has started.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
         self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
@@ -2440,8 +2442,10 @@ def _watch_background(call: Callable, _module: str) -> Callable:
     async def wrapper(task: Any) -> None:
         operation = _current.get()
         if operation is not None and operation.watch.before_background:
-            operation.watch.may_commit = False
-            await operation.watch.before_background()
+            watch = operation.watch
+            watch.in_background = True
+            watch.may_commit = watch.may_commit and watch.answered < 307  # Only a success depends on the commit.
+            await watch.before_background()
         await call(task)
 
     return wrapper
@@ -6939,6 +6943,12 @@ class _Recorder:
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
         return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
+    def reply(self, request: Request) -> _Reply:
+        """Returns the response for the first client, or the rest of it."""
+        headers = _end_to_end(self.headers) + _markers(False, self.operation.expires)
+        headers += _passed_marks(request, self.status, self.headers)
+        return _Reply(self.status, headers, bytes(self.body), streamed=self.streaming)
+
     def may_follow_effect(self) -> bool:
         """Reports whether the response looks like that of a login check or a rate limiter, but can be the handler's."""
         return (self.status in (401, 429) and not _values(self.headers, "onced-outcome")
@@ -7845,7 +7855,6 @@ class _Middleware:
     def end(self, operation: Operation, recorder: _Recorder, request: Request, _ending: tuple | None = None) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, stored, reason = _ending or self.ending(recorder, request)
-        status, headers = recorder.status, _end_to_end(recorder.headers)
         if outcome == "not-executed" and operation.has_lookup and recorder.may_follow_effect():
             operation.end(*operation.look_up())  # The client still gets the response of the handler.
         else:
@@ -7856,11 +7865,10 @@ class _Middleware:
         elif operation.other:
             reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
-              or _misleads(status, outcome, operation.follows_another())):
+              or _misleads(recorder.status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
-            headers += _markers(False, operation.expires) + _passed_marks(request, status, recorder.headers)
-            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
+            return recorder.reply(request)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
         return reply
@@ -8126,6 +8134,7 @@ class ASGIMiddleware(_Middleware):
         recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
         finishing = None  # the task of steps 4 and 5, if they start before the application returns
         complete = False  # The application has ended its response.
+        is_sent = False  # The client has the response, although it is not stored yet.
         messages = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive():
@@ -8138,10 +8147,17 @@ class ASGIMiddleware(_Middleware):
             await channel.send_reply(await _end_async(self, operation, recorder, request))
 
         async def finish_if_final() -> None:
-            nonlocal finishing
-            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
+            nonlocal finishing, is_sent
+            if finishing or is_sent or not complete:
+                return
+            if operation.watch.is_final(recorder.status, recorder.headers):
                 finishing = asyncio.ensure_future(finish())
                 await asyncio.wait([finishing])
+            elif operation.watch.in_background and recorder.outcome()[0] == "executed":
+                # FastAPI commits only after the background tasks. The record waits for that, but the client does not.
+                is_sent = operation.outlasts_timeout = True
+                await channel.send_reply(recorder.reply(request))
+                channel.disconnect()
 
         async def send(message):
             nonlocal complete
@@ -8175,12 +8191,13 @@ class ASGIMiddleware(_Middleware):
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
-            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
+            await asyncio.wait_for(handler, None if finishing or is_sent else 0)  # The timeout ends with the response.
         except BaseException as error:  # A server that shuts down can cancel the task.
             handler.cancel()
             ended.set()
             own = _own_error(operation, error)
-            await (finishing or _in_thread(operation.fail, own))
+            failure = RuntimeError(own) if is_sent else own  # The NotExecuted of a task must not release the key.
+            await (finishing or _in_thread(operation.fail, failure))
             reply = None if finishing else self.refuse_stopped(recorder, request, error)
             if not reply:
                 if own is error:

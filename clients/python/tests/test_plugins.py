@@ -170,7 +170,7 @@ class FastAPI(Common, Accounts, Service):
             self.assertEqual(self.count() - before, 1)
 
     def test_background_task(self):
-        self.check_cleanup("/task-and-dependency")
+        self.check_cleanup("/task-and-dependency", 402)
         self.check_cleanup("/task")
         self.check_cleanup("/task", 402)
 

@@ -25,7 +25,8 @@ To notice these exceptions, the middleware wraps a few functions of the framewor
 
 The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
 the client has it, and their errors do not change the outcome. The code after yield in a dependency of FastAPI often
-commits a transaction, so it is a part of the operation, unless the response has background tasks, which run before it.
+commits a transaction, so it is a part of the operation. If background tasks run before it, the client gets the response
+at once, but it is stored only after that code.
 
 Middleware that authenticates clients or adds CORS headers must run before this one. In FastAPI and Starlette, add it
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and

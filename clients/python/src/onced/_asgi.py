@@ -147,6 +147,7 @@ class ASGIMiddleware(_Middleware):
         recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
         finishing = None  # the task of steps 4 and 5, if they start before the application returns
         complete = False  # The application has ended its response.
+        is_sent = False  # The client has the response, although it is not stored yet.
         messages = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive():
@@ -159,10 +160,17 @@ class ASGIMiddleware(_Middleware):
             await channel.send_reply(await _end_async(self, operation, recorder, request))
 
         async def finish_if_final() -> None:
-            nonlocal finishing
-            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
+            nonlocal finishing, is_sent
+            if finishing or is_sent or not complete:
+                return
+            if operation.watch.is_final(recorder.status, recorder.headers):
                 finishing = asyncio.ensure_future(finish())
                 await asyncio.wait([finishing])
+            elif operation.watch.in_background and recorder.outcome()[0] == "executed":
+                # FastAPI commits only after the background tasks. The record waits for that, but the client does not.
+                is_sent = operation.outlasts_timeout = True
+                await channel.send_reply(recorder.reply(request))
+                channel.disconnect()
 
         async def send(message):
             nonlocal complete
@@ -196,12 +204,13 @@ class ASGIMiddleware(_Middleware):
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
-            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
+            await asyncio.wait_for(handler, None if finishing or is_sent else 0)  # The timeout ends with the response.
         except BaseException as error:  # A server that shuts down can cancel the task.
             handler.cancel()
             ended.set()
             own = _own_error(operation, error)
-            await (finishing or _in_thread(operation.fail, own))
+            failure = RuntimeError(own) if is_sent else own  # The NotExecuted of a task must not release the key.
+            await (finishing or _in_thread(operation.fail, failure))
             reply = None if finishing else self.refuse_stopped(recorder, request, error)
             if not reply:
                 if own is error:

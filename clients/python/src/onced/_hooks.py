@@ -35,7 +35,8 @@ class _Watch(_Frame):
         self.code: Any = None  # of a handler whose decorators run before it starts
         self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
         self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
-        self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
+        self.may_commit = False  # The response is complete, and FastAPI's dependencies still have code to run.
+        self.in_background = False  # A background task has started.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
         self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
@@ -276,8 +277,10 @@ def _watch_background(call: Callable, _module: str) -> Callable:
     async def wrapper(task: Any) -> None:
         operation = _current.get()
         if operation is not None and operation.watch.before_background:
-            operation.watch.may_commit = False
-            await operation.watch.before_background()
+            watch = operation.watch
+            watch.in_background = True
+            watch.may_commit = watch.may_commit and watch.answered < 307  # Only a success depends on the commit.
+            await watch.before_background()
         await call(task)
 
     return wrapper

@@ -466,7 +466,6 @@ class _Middleware:
     def end(self, operation: Operation, recorder: _Recorder, request: Request, _ending: tuple | None = None) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, stored, reason = _ending or self.ending(recorder, request)
-        status, headers = recorder.status, _end_to_end(recorder.headers)
         if outcome == "not-executed" and operation.has_lookup and recorder.may_follow_effect():
             operation.end(*operation.look_up())  # The client still gets the response of the handler.
         else:
@@ -477,11 +476,10 @@ class _Middleware:
         elif operation.other:
             reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
-              or _misleads(status, outcome, operation.follows_another())):
+              or _misleads(recorder.status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
-            headers += _markers(False, operation.expires) + _passed_marks(request, status, recorder.headers)
-            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
+            return recorder.reply(request)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
         return reply

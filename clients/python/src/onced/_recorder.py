@@ -94,6 +94,12 @@ class _Recorder:
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
         return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
+    def reply(self, request: Request) -> _Reply:
+        """Returns the response for the first client, or the rest of it."""
+        headers = _end_to_end(self.headers) + _markers(False, self.operation.expires)
+        headers += _passed_marks(request, self.status, self.headers)
+        return _Reply(self.status, headers, bytes(self.body), streamed=self.streaming)
+
     def may_follow_effect(self) -> bool:
         """Reports whether the response looks like that of a login check or a rate limiter, but can be the handler's."""
         return (self.status in (401, 429) and not _values(self.headers, "onced-outcome")
