@@ -704,6 +704,17 @@ def _store_result(result: Any, log: logging.Logger, not_kept: Callable[[Exceptio
         return _encode_response(200, [], None), result
 
 
+def _failure_of(result: Any) -> str | None:
+    """Returns the outcome if a result is an HTTP response that does not say that the operation is done, or else None."""
+    with contextlib.suppress(Exception):  # It is no response. The attributes of a row or a proxy can raise any error.
+        status, reported = result.status_code, result.headers.get("Onced-Outcome")
+        if reported in ("not-executed", "unknown"):
+            return reported
+        if status >= 500 and not reported:
+            return "unknown"
+    return None
+
+
 def _encode_result(result: Any, log: logging.Logger) -> dict[str, Any]:
     """Returns the response that stores a result, or raises an error if that is impossible."""
     text, shape = _result_json(result, log)
@@ -3587,7 +3598,10 @@ class Operation:
 
     def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
-        self.end("executed", response)
+        if outcome := _failure_of(result):
+            self.end(outcome, reason=f"the function returned a response with status {result.status_code}")
+        else:
+            self.end("executed", response)
         self.record_or_continue()
         return self.replay(self.other) if self.other else result
 
@@ -6451,7 +6465,7 @@ class Client:
         The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
         the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
         become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
-        response_not_kept.
+        response_not_kept. If it is an HTTP response, its Onced-Outcome applies, and a 5xx without that header is unknown.
 
         request describes the operation, with the same types. The same key with another request is an error. After an
         exception, the operation may have happened, so it does not run again until someone has settled the key. If

@@ -56,6 +56,27 @@ class Results(unittest.TestCase):
         response = {"status": 200, "headers": [["Onced-Types", types]], "body": body}
         self.client.complete(self.key, self.client.reserve(self.key, digest)["token"], response)
 
+    def test_response_that_reports_a_failure(self):
+        support.require("flask", "fastapi")
+        import fastapi
+        import flask
+        for kind in flask.Response, fastapi.Response:
+            for status, header, want in [(503, "not-executed", "key_not_found"), (503, None, "unknown"),
+                                         (200, "unknown", "unknown"), (500, "executed", "completed"), (402, None, "completed")]:
+                self.key, response = uuid.uuid4().hex, kind("", status, {"Onced-Outcome": header} if header else {})
+                self.assertIs(self.client.once(self.key, lambda response=response: response), response)
+                self.assertEqual(self.state(), want, (kind, status, header))
+
+    def test_step_that_returns_a_5xx_is_not_finished(self):
+        support.require("flask")
+        import flask
+
+        def work(operation):
+            return operation.step("charge", lambda _: flask.Response("", 503)).status_code
+
+        for _ in range(2):
+            self.assertRaisesRegex(onced.OncedError, "outcome_unknown", self.client.once, self.key, work, steps=True)
+
     def test_types(self):
         moment = datetime(2026, 1, 2, 3, 4, 5, 6, timezone(timedelta(hours=2)))
         values = [Decimal("12.990"), moment, moment.replace(tzinfo=None), date(2026, 1, 2), time(3, 4), uuid.uuid4(),

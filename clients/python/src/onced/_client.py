@@ -89,7 +89,7 @@ class Client:
         The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
         the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
         become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
-        response_not_kept.
+        response_not_kept. If it is an HTTP response, its Onced-Outcome applies, and a 5xx without that header is unknown.
 
         request describes the operation, with the same types. The same key with another request is an error. After an
         exception, the operation may have happened, so it does not run again until someone has settled the key. If

@@ -16,7 +16,7 @@ from ._fingerprint import _base64url
 from ._hooks import _Watch
 from ._labels import _guards_in
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
-from ._results import _stored_result
+from ._results import _failure_of, _stored_result
 from ._signal import Signal
 from ._transport import _parse_time
 
@@ -221,7 +221,10 @@ class Operation:
 
     def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
-        self.end("executed", response)
+        if outcome := _failure_of(result):
+            self.end(outcome, reason=f"the function returned a response with status {result.status_code}")
+        else:
+            self.end("executed", response)
         self.record_or_continue()
         return self.replay(self.other) if self.other else result
 

@@ -62,6 +62,17 @@ def _store_result(result: Any, log: logging.Logger, not_kept: Callable[[Exceptio
         return _encode_response(200, [], None), result
 
 
+def _failure_of(result: Any) -> str | None:
+    """Returns the outcome if a result is an HTTP response that does not say that the operation is done, or else None."""
+    with contextlib.suppress(Exception):  # It is no response. The attributes of a row or a proxy can raise any error.
+        status, reported = result.status_code, result.headers.get("Onced-Outcome")
+        if reported in ("not-executed", "unknown"):
+            return reported
+        if status >= 500 and not reported:
+            return "unknown"
+    return None
+
+
 def _encode_result(result: Any, log: logging.Logger) -> dict[str, Any]:
     """Returns the response that stores a result, or raises an error if that is impossible."""
     text, shape = _result_json(result, log)
