@@ -38,6 +38,11 @@ class Lookups:
         self.assertEqual(self.twice("POST /charge", self.key), (429, "outcome_unknown", 1))
         self.assertEqual(self.client.get(self.key, account="ann")["state"], "unknown")
 
+    def test_returned_429_releases_without_a_lookup(self):
+        self.serve("POST /charge")
+        self.response = 429, {}
+        self.assertEqual(self.twice("POST /charge"), (429, 429, 2))
+
     def test_header_needs_no_lookup(self):
         self.serve_with(FOUND)
         self.response = 429, {"Onced-Outcome": "not-executed"}
