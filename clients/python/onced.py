@@ -2115,7 +2115,8 @@ async def _atomic_database_async(patience: float | None = None) -> str | None:
     None after patience seconds."""
     if executor := _query_executor():
         with contextlib.suppress(RuntimeError, asyncio.TimeoutError):  # async_to_sync can have just returned.
-            return await asyncio.wait_for(asyncio.shield(asyncio.wrap_future(executor.submit(_atomic_database))), patience)
+            found: asyncio.Future[str | None] = asyncio.wrap_future(executor.submit(_atomic_database))
+            return await asyncio.wait_for(asyncio.shield(found), patience)
     return None
 
 
@@ -8838,8 +8839,9 @@ class DjangoMiddleware(_Middleware):
         cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
         recorder.start(response.status_code, [*response.items(), *cookies])
         # Django does not call process_view if a function in MIDDLEWARE wraps this object.
-        has_view = hasattr(request, "onced_started") or recorder.operation.watch.has_view
-        if 400 <= response.status_code < 500 and not has_view and not recorder.operation.watch.unwatched():
+        watch = recorder.operation.watch
+        watch.has_view = watch.has_view or hasattr(request, "onced_started")
+        if 400 <= response.status_code < 500 and not watch.has_view and not watch.unwatched():
             recorder.headers.append(("onced-outcome", "not-executed"))
 
     def read_body(self, request: Any) -> bytes:

@@ -151,7 +151,7 @@ NESTINGS = [lambda row: row, lambda row: {"rows": [(row,)]}, Box, lambda row: En
 
 class Case(unittest.TestCase):
     def setUp(self):
-        self.client, self.keys = onced.MemoryClient(log=logging.getLogger("shop")), map(str, itertools.count())
+        self.client, self.keys = onced.MemoryClient(log=logging.getLogger("models")), map(str, itertools.count())
         self.warned = self.enterContext(mock.patch.object(onced, "_warned", set()))
         self.engine = sqlalchemy.create_engine("sqlite://")
         self.addCleanup(self.engine.dispose)

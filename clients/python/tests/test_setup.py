@@ -76,7 +76,7 @@ class Setup(unittest.TestCase):
             with app.request_context(request.context):
                 return flask.request.json["user"]
 
-        app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, account=account, **self.options)
+        app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **{**self.options, "account": account})
         self.check_flask(app)
 
     def test_fastapi_with_two_middlewares(self):

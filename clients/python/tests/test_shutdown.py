@@ -202,7 +202,7 @@ class Shutdown(unittest.TestCase):
                 started.set()
                 await asyncio.Event().wait()
 
-            middleware = onced.ASGIMiddleware(app, ["POST /charge"], account="shared", nodes=[node.url], account=lambda _: "acme")
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url], account=lambda _: "acme")
             sent = []
 
             async def send_event(message):

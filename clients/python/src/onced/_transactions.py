@@ -67,7 +67,8 @@ async def _atomic_database_async(patience: float | None = None) -> str | None:
     None after patience seconds."""
     if executor := _query_executor():
         with contextlib.suppress(RuntimeError, asyncio.TimeoutError):  # async_to_sync can have just returned.
-            return await asyncio.wait_for(asyncio.shield(asyncio.wrap_future(executor.submit(_atomic_database))), patience)
+            found: asyncio.Future[str | None] = asyncio.wrap_future(executor.submit(_atomic_database))
+            return await asyncio.wait_for(asyncio.shield(found), patience)
     return None
 
 
