@@ -308,7 +308,7 @@ func warnsOfSharedKeys(o order) {
 	o.wantReceipt(o.send(request{path: "/late"}), 1, false)
 	o.wantReceipt(o.send(request{path: "/late", account: "bob"}), 1, true)
 	want := []int{0, 1}
-	if o.service.framework.runtime == "go" {
+	if o.service.framework.runtime != "node" {
 		want[1] = 0
 	}
 	if got := []int{before, strings.Count(o.log(), warning)}; !slices.Equal(got, want) {
