@@ -80,7 +80,7 @@ async def call(client, method, options):
     operation = (lambda: asyncio.sleep(0)) if inspect.iscoroutinefunction(function) else (lambda: None)
     args = {"once": [operation], "reserve": []}.get(method)
     if args is None:
-        token = onced.Client(sys.argv[1]).reserve(key)["token"]
+        token = onced.Client(sys.argv[1]).reserve(key, account=options.get("account"))["token"]
         args = {"complete": [token, {"status": 200}], "get": []}.get(method, [token])
     result = function(key, *args, **options)
     if inspect.isawaitable(result):
