@@ -28,7 +28,8 @@ To notice these exceptions, the middleware wraps a few functions of the framewor
 
 The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
 the client has it, and their errors do not change the outcome. The code after yield in a dependency of FastAPI often
-commits a transaction, so it is a part of the operation, unless the response has background tasks, which run before it.
+commits a transaction, so it is a part of the operation. If background tasks run before it, the client gets the response
+at once, but it is stored only after that code.
 
 Middleware that authenticates clients or adds CORS headers must run before this one. In FastAPI and Starlette, add it
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and
@@ -448,6 +449,10 @@ def _is_guard_refusal(error: BaseException) -> bool:
     return isinstance(error, OncedError) and str(error.code).startswith("guard_")
 
 
+def _order_is_paid() -> OncedError:
+    return OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+
+
 def _too_large(limit: int) -> OncedError:
     return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
 
@@ -697,6 +702,17 @@ def _store_result(result: Any, log: logging.Logger, not_kept: Callable[[Exceptio
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
         not_kept(error)
         return _encode_response(200, [], None), result
+
+
+def _failure_of(result: Any) -> str | None:
+    """Returns the outcome if a result is an HTTP response that does not say that the operation is done, or else None."""
+    with contextlib.suppress(Exception):  # It is no response. The attributes of a row or a proxy can raise any error.
+        status, reported = result.status_code, result.headers.get("Onced-Outcome")
+        if reported in ("not-executed", "unknown"):
+            return reported
+        if status >= 500 and not reported:
+            return "unknown"
+    return None
 
 
 def _encode_result(result: Any, log: logging.Logger) -> dict[str, Any]:
@@ -1090,8 +1106,9 @@ def _is_anonymous(account: Any) -> bool:
 
 
 def _is_nobody(account: Any) -> bool:
-    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
-    return account is False or account in (None, "") or _is_anonymous(account)
+    """Reports whether the result of an account function, such as "is_authenticated and id", means no account. That
+    includes the text of a missing ID, which all anonymous clients would share."""
+    return account is False or account in (None, "", "None") or _is_anonymous(account)
 
 
 def _account_name(account: Any, log: logging.Logger | None = None) -> str:
@@ -1105,6 +1122,14 @@ def _account_name(account: Any, log: logging.Logger | None = None) -> str:
         kind = account.__class__.__name__  # of the object behind a lazy proxy
         what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
         raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
+    return name
+
+
+def _given_account(account: Any, log: logging.Logger) -> str:
+    """Returns the text of an account that was passed to once. Guests would share an empty one."""
+    name = _account_name("" if account is None else account, log)
+    if _is_nobody(name.strip()):
+        raise ValueError(f"account is {account!r}; pass the ID of a customer, or omit the option if all callers share the key")
     return name
 
 
@@ -1565,10 +1590,10 @@ class _Member:
     has_left = False  # No batch may send it anymore.
 
     def __init__(self, client: Client, key: str, call: str, fields: dict[str, Any], scope: str, *, account: Any = None,
-                 wait: Any = 0, timeout: Any = 30, held: Any = None, quiet: bool = False) -> None:
+                 wait: Any = 0, timeout: Any = 30, quiet: bool = False) -> None:
         self.client, self.key, self.call = client, key, call
         self.fields, self.scope, self.account = fields, scope or "", account
-        self.may_wait, self.timeout, self.held = bool(wait), _seconds("timeout", timeout), held
+        self.may_wait, self.timeout = bool(wait), _seconds("timeout", timeout)
         self.began = time.monotonic()
 
     def wait(self) -> None:
@@ -1600,7 +1625,7 @@ class _Member:
             return None
         # Reserves never delay the calls of holders. A forked process lacks the thread that would send its parent's batch.
         lane: _Lane = client._lanes[node, cluster, self.call == "reserve", not self.resume, os.getpid()]
-        if not lane.enter(self) or self.held and not client._binding.hold(self.held):
+        if not lane.enter(self):
             return None
         tenant = None if self.account is None else tenant_of(_account_name(self.account, client.log))
         self.body = _encode_fields({**self.fields, "op": self.call, "key": self.key, "scope": self.scope, "tenant": tenant})
@@ -1741,7 +1766,6 @@ _SILENCE = 2  # seconds for which a client looks for its cluster before it switc
 # balancer, and leave the other nodes to the calls.
 _CALM_TIME = 5
 _TRUST_TIME = 1  # seconds after the last response of a node that ignores the header; another one may take its address
-_MAX_HELD = 10_000  # reservations that a client remembers
 
 
 class _Identity(NamedTuple):
@@ -1764,7 +1788,7 @@ class _OtherCluster(OncedError):
             detail = f"{found}, but the cluster ID is set to {named}; correct the list of nodes or the ID"
         else:
             detail = (f"{found}, but this caller uses cluster {named}; correct the node or the list of nodes, "
-                      "or restart the caller if its cluster is gone for good")
+                      "or restart the caller if its cluster is gone for good, as after a restart of onced dev")
         super().__init__("unavailable", detail)
         self.named, self.identity, self.sent = named, identity, sent
 
@@ -1777,24 +1801,16 @@ class _Binding:
             raise ValueError(f"the cluster ID is {pin!r}; expected the 32 hexadecimal digits that onced status shows")
         self.nodes, self.log, self.client = client.nodes, client.log, weakref.ref(client)
         self.cluster, self.pinned = pin, bool(pin)
-        self.loopback = len(self.nodes) == 1 and bool(re.fullmatch(r"localhost|127(\.\d+){3}|::1", self.nodes[0].host))
         self.members = 0  # the largest number that the cluster or its predecessors have had
         self.mute = False  # The addresses respond, but name no cluster, like mocks.
         self.responses = 0  # that have named the cluster
         self.calm_until = 0.0
         self.heard: dict[_Node, _Identity] = {}  # the refusals since the last survey
         self.survey: tuple[int, Future] | None = None  # the running one, which all calls of its process share
-        # A developer's new node issues the same tokens as its predecessor did. These are sets with an order.
-        self.held: dict[tuple, None] = {}  # the open reservations on such a node
-        self.orphans: dict[tuple, None] = {}  # those that were open when the node was replaced
 
     def name(self) -> str:
         """Returns the value of the header Onced-Cluster."""
         return self.cluster or _UNKNOWN_CLUSTER
-
-    def is_local(self) -> bool:
-        """Reports whether the cluster is a developer's single node."""
-        return self.loopback and self.members == 1 and not self.pinned
 
     def bind(self, deadline: float) -> str | None:
         """Chooses a cluster before the first call. Returns why that is impossible, or None."""
@@ -1804,7 +1820,7 @@ class _Binding:
         """Reconsiders the choice after a node of another cluster has refused a call. The result is like bind's."""
         if self.pinned or not refusal.identity.members or time.monotonic() < self.calm_until:
             return None
-        if self.cluster and not _may_replace(refusal.identity, self.cluster, self.is_local()):
+        if self.cluster and not _descends(refusal.identity.cluster, self.cluster):
             return None
         return self.await_survey(refusal.named, {node: refusal.identity}, deadline)
 
@@ -1956,11 +1972,9 @@ class _Binding:
                 return None
             sightings.append(seen)
         with _shared(_binding_lock):
-            successor = _next_cluster(sightings, current, self.is_local())
+            successor = _next_cluster(sightings, current)
             if not successor or self.responses != responses:
                 return None
-            if not _descends(successor, current):
-                self.orphans, self.held = dict.fromkeys([*self.orphans, *self.held][-_MAX_HELD:]), {}
             self.use(successor, sightings)
         self.log.warning("the cluster %s no longer responds; switching to %s, which replaces it", current, successor)
         return None
@@ -1968,22 +1982,6 @@ class _Binding:
     def use(self, cluster: str, sightings: list[list[_Identity]]) -> None:
         sizes = [identity.members for seen in sightings for identity in seen if identity.cluster == cluster]
         self.cluster, self.members, self.heard = cluster, max([self.members, *sizes]), {}
-
-    def hold(self, reservation: tuple) -> bool:
-        """Remembers an open reservation. Returns False if it is one of a replaced node, or looks the same as one."""
-        with _shared(_binding_lock):
-            if reservation in self.orphans:
-                return False
-            if self.is_local():
-                self.held[reservation] = None
-                if len(self.held) > _MAX_HELD:
-                    del self.held[next(iter(self.held))]
-            return True
-
-    def drop(self, reservation: tuple) -> None:
-        """Forgets a reservation that was completed or released."""
-        with _shared(_binding_lock):
-            self.held.pop(reservation, None)
 
 
 def _binding_lock() -> Any:
@@ -2001,12 +1999,6 @@ def _descends(cluster: str, old: str) -> bool:
     return cluster.startswith((old[8:], old[16:], old[24:]))
 
 
-def _may_replace(identity: _Identity, current: str, local: bool) -> bool:
-    """Reports whether a client may switch to a cluster once the current one no longer responds."""
-    cluster = identity.cluster
-    return _descends(cluster, current) or local and identity.members == 1 and not _descends(current, cluster)
-
-
 def _first_cluster(sightings: list[list[_Identity]]) -> str:
     """Returns the cluster that a client starts with, or "" if none or several qualify."""
     seen = list(itertools.chain(*sightings))
@@ -2014,9 +2006,9 @@ def _first_cluster(sightings: list[list[_Identity]]) -> str:
                  or [one for one in seen if one.members >= len(sightings)])
 
 
-def _next_cluster(sightings: list[list[_Identity]], current: str, local: bool) -> str:
-    """Returns the cluster that replaces the current one, or ""."""
-    seen = [one for one in itertools.chain(*sightings) if _may_replace(one, current, local)]
+def _next_cluster(sightings: list[list[_Identity]], current: str) -> str:
+    """Returns the cluster that was restored or recovered from the current one, or ""."""
+    seen = [one for one in itertools.chain(*sightings) if _descends(one.cluster, current)]
     return _only(seen) or _only([one for one in seen if _has_majority(sightings, one)])
 
 
@@ -2030,155 +2022,10 @@ def _only(identities: list[_Identity]) -> str:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# The names under which unmatched requests are logged and counted.
-
-_MAX_SUBJECT = 256  # bytes of a name in a report
-_MAX_UNMATCHED = 50  # names of requests
-_MAX_SIBLINGS = 8  # different segments after the same prefix; more are probably names, such as those of customers
-_MAX_NAME_DEPTH = 12  # segments
-_UNMATCHED_MEMORY = 24 * 3600  # seconds after which new names have room again, and each is logged again
-_NOT_AN_ID = re.compile(r"|v\d[a-z\d.]{0,8}|[a-z]{2,12}\d|[A-Za-z$._:-]{1,32}")
-
-
-class _RequestNames:
-    """Groups requests by their path without IDs, as the gateway does, so that a missing pattern results in few names."""
-
-    def __init__(self) -> None:
-        self.lock, self.since = threading.Lock(), time.monotonic()
-        self.names: set[str] = set()
-        self.children: dict[str, list[str]] = {}  # the segments that follow a prefix
-
-    def name(self, method: str, path: str) -> tuple[str, bool]:
-        """Returns the name of a request, such as "POST /orders/{id}/pay", and whether it is new."""
-        segments = path.removeprefix("/").split("/", _MAX_NAME_DEPTH)
-        with self.lock:
-            if time.monotonic() - self.since >= _UNMATCHED_MEMORY:
-                self.since, self.names, self.children = time.monotonic(), set(), {}
-            name = f"{method[:20]} "
-            for index, segment in enumerate(segments):
-                name += "/" + (self.generalize(name, segment) if index < _MAX_NAME_DEPTH else "*")
-            name = _shorten(name, _MAX_SUBJECT)
-            if name not in self.names and len(self.names) >= _MAX_UNMATCHED:
-                name = "other"
-            is_new = name not in self.names
-            self.names.add(name)
-        return name, is_new
-
-    def generalize(self, prefix: str, segment: str) -> str:
-        """Returns the segment after a prefix, or {id} in its place."""
-        known = self.children.get(prefix, [])
-        if segment in known:
-            return segment
-        if len(known) == _MAX_SIBLINGS:
-            return "{id}"
-        if not _NOT_AN_ID.fullmatch(segment):
-            _, colon, verb = segment.partition(":")
-            if not colon or not _NOT_AN_ID.fullmatch(verb):
-                return "{id}"
-            segment = f"{{id}}:{verb}"
-        if (segment not in known and len(self.names) < _MAX_UNMATCHED and len(prefix) < _MAX_SUBJECT
-                and len(self.children) < _MAX_UNMATCHED * _MAX_NAME_DEPTH):
-            self.children[prefix] = [*known, segment]
-        return segment
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Warnings about missing protection. They reach the log, and through the cluster, onced status.
-
-_REPORT_INTERVAL = 10
-_REPORT_TIMEOUT = 2
-_MAX_ENTRIES = 100  # of one report
-
-
-class _Reports:
-    """What this process reports to one cluster. A thread sends news at once, and repeats the warnings, because a node
-    forgets those that are not repeated."""
-
-    def __init__(self, client: Client) -> None:
-        self.client, self.lock, self.news = client, threading.Lock(), threading.Event()
-        self.warnings: dict[tuple[str, str], bool] = {}  # whether each logged kind and subject still applies
-        self.unmatched: collections.Counter[str] = collections.Counter()  # not reported yet
-        self.names, self.started = _RequestNames(), False
-
-    def warn(self, log: logging.Logger, kind: str, subject: str, message: str, *details: Any) -> None:
-        """Logs and reports a warning, unless it is known. The first placeholder of the message is for the subject."""
-        warning = kind, _shorten(subject, _MAX_SUBJECT)
-        with self.lock:
-            if warning in self.warnings or len(self.warnings) >= _MAX_ENTRIES:
-                return
-            self.warnings[warning] = True
-        log.warning(message, subject, *details)
-        self.send_soon()
-
-    def withdraw(self, kind: str, subject: str) -> None:
-        warning = kind, _shorten(subject, _MAX_SUBJECT)
-        with self.lock:
-            if warning in self.warnings:
-                self.warnings[warning] = False
-
-    def count_unmatched(self, method: str, path: str) -> str | None:
-        """Counts a request. Returns its name if that is new."""
-        name, is_new = self.names.name(method, path)
-        with self.lock:
-            self.unmatched[name] += 1
-        if not is_new:
-            return None
-        self.send_soon()
-        return name
-
-    def send_soon(self) -> None:
-        self.news.set()
-        with self.lock, contextlib.suppress(RuntimeError):  # The process is ending, or has too many threads.
-            if not self.started and not self.client._in_memory:
-                threading.Thread(target=self.run, name="onced-warnings", daemon=True).start()
-                self.started = True
-
-    def run(self) -> None:
-        while True:
-            self.news.clear()
-            self.report()
-            self.news.wait(_REPORT_INTERVAL)
-
-    def report(self) -> None:
-        """Sends the warnings separately, because older nodes refuse them. It keeps counts that no node has confirmed."""
-        with self.lock:
-            warnings = [{"kind": kind, "subject": subject} for (kind, subject), applies in self.warnings.items() if applies]
-            counts = dict(self.unmatched.most_common(_MAX_ENTRIES))
-        self.send("warnings", warnings)
-        if self.send("unmatched", [{"request": name, "count": count} for name, count in counts.items()]):
-            with self.lock:
-                self.unmatched -= collections.Counter(counts)
-
-    def send(self, field: str, entries: list[Any]) -> bool:
-        """Reports whether a node has accepted the entries."""
-        with contextlib.suppress(Exception):
-            if entries:
-                self.client._call("POST", "/v1/reports", {field: entries}, "", timeout=_REPORT_TIMEOUT, quiet=True)
-                return True
-        return False
-
-
-def _reports_by_cluster() -> dict[Hashable, _Reports]:
-    return {}
-
-
-def _reports_of(client: Client) -> _Reports:
-    """Returns the reports of a client. Those with the same options share them, because a program can create many."""
-    known: dict[Hashable, _Reports] = _shared(_reports_by_cluster)
-    cluster = client if client._in_memory else (client.token, *(node.url for node in client.nodes))
-    return known.get(cluster) or known.setdefault(cluster, _Reports(client))
-
-
-# ----------------------------------------------------------------------------------------------------------------
 # Django's database connections.
 #
-# A transaction around a step or an operation could roll back what the cluster has stored as finished. A step refuses to
-# start in one, and an operation reports a warning.
-
-_NON_ATOMIC_VIEWS = "onced's docs/recipes.md#django-transactions"
-_IN_TRANSACTION = ("%s runs once inside a transaction of the database %r. If that is rolled back, a retry still gets the "
-                   "stored result, but the writes are gone. Use transaction.atomic inside the operation, not around it. "
-                   f"With ATOMIC_REQUESTS, exempt the view with non_atomic_requests, as in {_NON_ATOMIC_VIEWS}")
+# A transaction around a step or an operation could roll back what the cluster has stored as finished. So neither starts
+# in one.
 
 
 def _django_connections() -> Any:
@@ -2216,7 +2063,11 @@ def _is_atomic(connection: Any) -> bool:
 def _atomic_database() -> str | None:
     """Returns the alias of a database in which this thread has a transaction, or None."""
     connections = _django_connections()
-    return next((found.alias for found in connections.all() if _is_atomic(found)), None) if connections else None
+    for alias in connections or ():
+        with contextlib.suppress(Exception):  # The settings can name a database that this process cannot load.
+            if _is_atomic(connections[alias]):
+                return str(alias)
+    return None
 
 
 def _query_executor() -> Any:
@@ -2226,45 +2077,22 @@ def _query_executor() -> Any:
     return None if getattr(executor, "_broken", False) else executor
 
 
-async def _atomic_database_async() -> str | None:
-    """Is like _atomic_database, for the queries of a task."""
-    alias: str | None = None
-    if _query_executor():
-        with contextlib.suppress(RuntimeError):  # async_to_sync has just returned, so its thread runs no more queries.
-            alias = await sys.modules["asgiref.sync"].sync_to_async(_atomic_database)()
-    return alias
+async def _atomic_database_async(patience: float | None = None) -> str | None:
+    """Is like _atomic_database, for the queries of a task. Their thread can be waiting for this very task, so it returns
+    None after patience seconds."""
+    if executor := _query_executor():
+        with contextlib.suppress(RuntimeError, asyncio.TimeoutError):  # async_to_sync can have just returned.
+            found: asyncio.Future[str | None] = asyncio.wrap_future(executor.submit(_atomic_database))
+            return await asyncio.wait_for(asyncio.shield(found), patience)
+    return None
 
 
-def _warn_of_transaction(client: Client, log: logging.Logger, subject: str) -> None:
-    """Reports a warning if this thread has a transaction."""
-    with contextlib.suppress(Exception):  # The settings can name a database that this process cannot load.
-        if (alias := _atomic_database()) is not None:
-            _reports_of(client).warn(log, "transaction", subject, _IN_TRANSACTION, alias)
-
-
-def _warn_of_transaction_async(client: Client, log: logging.Logger, subject: str) -> None:
-    """Is like _warn_of_transaction, for the queries of a task. It does not wait, because their thread can be busy."""
-    with contextlib.suppress(Exception):
-        if executor := _query_executor():
-            executor.submit(_warn_of_transaction, client, log, subject)
-
-
-def _name_of(function: Any) -> str:
-    """Returns the qualified name of a function, and the line of a lambda. Its repr can have personal data."""
-    while isinstance(function, functools.partial):
-        function = function.func
-    named = function if hasattr(function, "__qualname__") else type(function)
-    name = f"{getattr(named, '__module__', None) or 'builtins'}.{named.__qualname__}"
-    code = name.endswith("<lambda>") and getattr(inspect.unwrap(named), "__code__", None)
-    return f"{name} (line {code.co_firstlineno})" if code else name
-
-
-def _refuse_transaction(step: str, alias: str | None) -> None:
+def _refuse_transaction(subject: str, alias: str | None) -> None:
     if alias is not None:
         raise RuntimeError(
-            f"the step {step!r:.80} cannot start in a transaction of the database {alias!r}, which could roll it back "
-            "after it is stored as finished; use transaction.atomic inside the step, not around it, and with "
-            f"ATOMIC_REQUESTS, exempt the view with non_atomic_requests(using={alias!r}), as in {_NON_ATOMIC_VIEWS}")
+            f"{subject} cannot start in a transaction of the database {alias!r}, which could roll it back after it is "
+            "stored as finished; use transaction.atomic inside it, not around it, and with ATOMIC_REQUESTS, exempt the "
+            f"view with non_atomic_requests(using={alias!r}), as in onced's docs/recipes.md#django-transactions")
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -2351,12 +2179,14 @@ class _Watch(_Frame):
         self.code: Any = None  # of a handler whose decorators run before it starts
         self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
         self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
-        self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
+        self.may_commit = False  # The response is complete, and FastAPI's dependencies still have code to run.
+        self.in_background = False  # A background task has started.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
         self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
+        self.has_hidden_error = False  # See _watch_closure.
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -2396,6 +2226,13 @@ class _Watch(_Frame):
         late = [] if self.started is False else [name for module, (name, _) in _HOOKS.items()
                                                  if module not in self.hooked and sys.modules.get(module)]
         return next(iter(_unhookable_frameworks() + late), None)
+
+    def may_miss_error(self) -> bool:
+        """Reports whether code without hooks can have turned an exception of the handler into a response."""
+        return self.has_hidden_error or self.started is None and not self.has_view
+
+    def hide(self, _error: BaseException) -> None:
+        self.has_hidden_error = True
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
@@ -2438,16 +2275,16 @@ def _is_failed_call(error: BaseException) -> bool:
     return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
 
 
-def _observed(function: Callable, on_call: Callable) -> Callable:
-    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
-    the function is noted. At other times, the wrapper only calls the function."""
+def _observed(function: Callable, on_call: Callable, on_error: Callable = _Watch.note) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and on_error receives
+    it with an exception. At other times, the wrapper only calls the function."""
 
     def begin(args: tuple, kwargs: dict) -> Callable:
         operation = _current.get()
         if operation is None:
             return lambda error: None
         on_call(operation.watch, *args, **kwargs)
-        return operation.watch.note
+        return functools.partial(on_error, operation.watch)
 
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         note = begin(args, kwargs)
@@ -2479,7 +2316,8 @@ def _report_start(view: Any) -> Any:
     decorator = None
     while hasattr(view, "__wrapped__"):
         decorator, view = view, view.__wrapped__
-    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
+    _watch_closure(getattr(view, "__func__", view))
+    if not _is_plain_function(view):
         return None
     code, found = view.__code__, False
     for cell in getattr(decorator, "__closure__", None) or ():
@@ -2491,6 +2329,33 @@ def _report_start(view: Any) -> Any:
             if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
                 found = True
     return code if found else None
+
+
+def _is_plain_function(value: Any) -> bool:
+    return inspect.isfunction(value) and not value.__code__.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+
+
+def _watch_closure(view: Any) -> None:
+    """Sees the exceptions of a handler inside a decorator without functools.wraps.
+
+    Such a decorator has received the handler as a parameter, and takes the same arguments. The same can be true of a
+    function that checks a signature, so these exceptions only cast doubt on a 429.
+    """
+    if not inspect.isfunction(view):
+        return
+    for name, cell in zip(view.__code__.co_freevars, view.__closure__ or ()):
+        with contextlib.suppress(ValueError):  # The cell is empty.
+            inner = cell.cell_contents
+            if not _is_plain_function(inner) or inner.__name__ == name or vars(inner).get("onced_wrapper") is inner:
+                continue
+            takes_any = view.__code__.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
+            if takes_any or view.__code__.co_argcount == inner.__code__.co_argcount:
+                cell.cell_contents = _observed(inner, _ignore, _Watch.hide)
+                _watch_closure(inner)
+
+
+def _ignore(*_: Any, **__: Any) -> None:
+    pass
 
 
 def _watch_router(call: Callable, _module: str) -> Callable:
@@ -2505,6 +2370,7 @@ def _watch_router(call: Callable, _module: str) -> Callable:
         watch, status, answered = operation.watch, 0, False
         earlier = sys.exc_info()[1]
         watch.answered = 0
+        watch.started = watch.started or None  # until the hook of a route is called, which a mounted application can lack
 
         async def send_and_watch(message: dict) -> None:
             nonlocal status, answered
@@ -2538,8 +2404,10 @@ def _watch_tables(scope: dict, note: Callable[[], None]) -> None:
     scope["starlette.exception_handlers"] = tuple(_WatchedTable(table, note) for table in tables)
 
 
-def _watch_route(scope: dict, watch: _Watch) -> None:
-    """Sees the exceptions for the middleware of a single route or router, which runs after the hook in _watch_router."""
+def _watch_route(scope: dict, watch: _Watch, in_starlette: bool) -> None:
+    """Makes up for the hooks that come before a middleware inside an application, a router, or a single route."""
+    if in_starlette:
+        watch.prepare()
     if "starlette.exception_handlers" in scope or "router" in scope:
         _watch_tables(scope, lambda: None if watch.answered else _on_error(watch, sys.exc_info()[1]))
     if inspect.isroutine(getattr(scope.get("route"), "endpoint", None)):
@@ -2553,11 +2421,34 @@ def _watch_background(call: Callable, _module: str) -> Callable:
     async def wrapper(task: Any) -> None:
         operation = _current.get()
         if operation is not None and operation.watch.before_background:
-            operation.watch.may_commit = False
-            await operation.watch.before_background()
+            watch = operation.watch
+            watch.in_background = True
+            watch.may_commit = watch.may_commit and watch.answered < 307  # Only a success depends on the commit.
+            await watch.before_background()
         await call(task)
 
     return wrapper
+
+
+def _watch_executor(submit: Callable, _module: str) -> Callable:
+    """Wraps the submit of a thread pool, which loses the context. A handler must learn of the errors of its inner calls."""
+
+    @functools.wraps(submit)
+    def wrapper(pool: Any, function: Callable, /, *args: Any, **kwargs: Any) -> Any:
+        operation = _current.get()
+        if operation is not None and type(pool) is ThreadPoolExecutor:  # A subclass can pickle the function.
+            function = functools.partial(_call_for, operation, function)
+        return submit(pool, function, *args, **kwargs)
+
+    return wrapper
+
+
+def _call_for(operation: Any, function: Callable, /, *args: Any, **kwargs: Any) -> Any:
+    token = _current.set(operation)
+    try:
+        return function(*args, **kwargs)
+    finally:
+        _current.reset(token)
 
 
 class _WatchedTable(dict):
@@ -2660,7 +2551,7 @@ def _is_rest_framework(view: Callable) -> bool:
     return hasattr(getattr(view, "cls", None), "initialize_request")
 
 
-def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
+def _hook(on_call: Callable = _ignore) -> Callable:
     """Returns what wraps a function of a framework. If on_call fails, the framework is not as it was tested."""
 
     def wrap(function: Callable, module: str) -> Callable:
@@ -2679,10 +2570,12 @@ def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
 # has a handler. So these functions are wrapped when an operation first needs them. For each module that shows that a
 # framework is in use, the table has the name of the framework, and what returns the wrapper for each function.
 _HOOKS: dict[str, tuple[str, dict[str, Callable]]] = {
+    "concurrent.futures": ("Python", {"concurrent.futures.ThreadPoolExecutor.submit": _watch_executor}),
     "starlette.routing": ("Starlette", {
         "starlette.routing.Router.__call__": _watch_router,
         "starlette.routing.Route.handle": _hook(_on_starlette_route),
         "starlette.background.BackgroundTask.__call__": _watch_background}),
+    "starlette.applications": ("Starlette", {"starlette.applications.Starlette.__call__": _hook(_Watch.prepare)}),
     "fastapi": ("FastAPI", {
         "fastapi.routing.solve_dependencies": _hook(_on_fastapi_dependencies),
         "fastapi.routing.run_endpoint_function": _hook(lambda watch, dependant, **_: watch.enter(dependant.call)),
@@ -2693,6 +2586,8 @@ _HOOKS: dict[str, tuple[str, dict[str, Callable]]] = {
         "flask.Flask.handle_exception": _hook(_on_error)}),
     "flask.views": ("Flask", {"flask.views.MethodView.dispatch_request": _hook()}),
     "django.core.handlers.base": ("Django", {
+        "django.core.handlers.base.BaseHandler.get_response": _hook(_Watch.prepare),
+        "django.core.handlers.base.BaseHandler.get_response_async": _hook(_Watch.prepare),
         "django.core.handlers.base.BaseHandler.resolve_request": _hook(_Watch.prepare),
         "django.core.handlers.base.BaseHandler.make_view_atomic": _hook(_on_django_view),
         "django.core.handlers.base.BaseHandler.process_exception_by_middleware": _hook(_on_error),
@@ -2965,6 +2860,22 @@ class _Route:
         return self.rest or self.segments[-2:] == [None, None] and last.isdisjoint(labels)
 
 
+def _update_routes(routes: list[_Route]) -> list[_Route]:
+    """Returns a route for PUT and one for DELETE for each route without a method. They have no labels and no guards."""
+    return [_Route(f"{method} {route.path}") for route in routes if len(route.methods) > 1 for method in ("PUT", "DELETE")]
+
+
+def _without_suffix(path: str) -> str:
+    """Removes a suffix that selects a format. Any other one can name another operation, as in order.cancel."""
+    return re.sub(r"(?i)\.(json|xml)/?\Z", "", path)
+
+
+def _joined_calls(paths: list[str]) -> list[str]:
+    """Returns /trpc/create and /trpc/track for /trpc/create,track."""
+    split = (path.rstrip("/").rpartition("/") for path in dict.fromkeys(paths))
+    return [f"{parent}/{call}" for parent, _, calls in split if "," in calls for call in calls.split(",") if call]
+
+
 def _convert(text: str, converter: str) -> Any:
     """Returns the value of a segment, so that all spellings of a number or a UUID are equal. It is None if it is invalid."""
     try:
@@ -3039,6 +2950,8 @@ class Request:
     is_ambiguous: bool = False  # Its methods lead to routes with different guards.
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
+    _key_function: Any = None  # the option key, if it applies to the route
+    _is_joined: bool = False  # Its route matches only one of the calls that its path joins with commas.
     _order: _Order | None = None  # that it pays, once that is known
     _no_order: OncedError | None = None  # why its order is invalid; its key must not be reserved then
 
@@ -3309,6 +3222,11 @@ def _encode_found_step(found: Any, log: logging.Logger, has_happened: bool = Fal
     return _store_result(found, log, check)[0]
 
 
+def _lookup_time(timeout: float) -> float:
+    """Returns the time limit of a lookup, as in the questions of a node."""
+    return min(max(timeout, 1), 10)
+
+
 def _is_empty(found: Any) -> bool:
     """Reports whether a value is what a query returns if it finds nothing."""
     return not found or isinstance(found, Mapping) and any(found.get(name) == [] for name in ("rows", "data"))
@@ -3478,6 +3396,7 @@ class Operation:
     stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
     outlasts_timeout = False  # The lease is still renewed after the timeout.
     has_steps = False  # It has effects only in steps.
+    has_lookup = False
     declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
     would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
     _ahead: _Member | None = None  # the first try of its next call, if an event loop has already made that
@@ -3647,7 +3566,10 @@ class Operation:
 
     def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
-        self.end("executed", response)
+        if outcome := _failure_of(result):
+            self.end(outcome, reason=f"the function returned a response with status {result.status_code}")
+        else:
+            self.end("executed", response)
         self.record_or_continue()
         return self.replay(self.other) if self.other else result
 
@@ -3962,7 +3884,8 @@ def _submit(loop: asyncio.AbstractEventLoop, function: Callable[[], Any]) -> Non
     # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to the
     # number of threads. They start when they are needed.
     try:
-        _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
+        pool = _shared(ThreadPoolExecutor, 10_000, "onced")
+        contextvars.Context().run(pool.submit, function)  # A batch must not inherit the operation of one of its calls.
     except RuntimeError:
         if not threading.main_thread().is_alive():  # The process is ending.
             raise
@@ -4077,6 +4000,7 @@ class _SettlingOperation(Operation):
         if policy.timeout and (self.outlasts_timeout or policy.steps):
             options["_limit"] = policy.timeout
         if policy.lookup:
+            self.has_lookup = True
             options["lookup"] = policy.lookup.describe(account, policy.by_account)
         if policy.order:
             options["pays"] = policy.order.field()
@@ -4125,6 +4049,13 @@ class _SettlingOperation(Operation):
             if wait or status != "unknown":  # A lookup that has outlasted its question would only do so again.
                 status = order.status(self.client, _seconds("within", question["within"]))
             self.options["pays"] = order.field(token=question["token"], status=status)
+
+    def look_up(self) -> tuple[str, Any, str]:
+        """Asks the lookup about this attempt, whose handler has responded. Returns the arguments of end."""
+        assert self.policy.lookup
+        asked = {**self.options, "key": self.key, "attempt": self.attempt, "within": _lookup_time(self.timeout)}
+        answer, _ = self.policy.lookup.ask(asked, self.account, self.loop)
+        return answer["outcome"].replace("_", "-"), answer.get("response"), answer.get("reason", "")
 
     def reserve_again(self) -> bool:
         self.options.pop("lookup", None)  # This process knows the outcome.
@@ -4224,7 +4155,7 @@ class _OperationWithSteps(_SettlingOperation):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
-                _refuse_transaction(name, _atomic_database())
+                _refuse_transaction(f"the step {name!r:.80}", _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
             return _run(step, function) if isinstance(step, Operation) else step[0]
 
@@ -4235,7 +4166,7 @@ class _OperationWithSteps(_SettlingOperation):
             _loop.set(_running_loop())
             with _NotingError(self.watch), self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
-                    _refuse_transaction(name, await _atomic_database_async())
+                    _refuse_transaction(f"the step {name!r:.80}", await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
                 return await _run_async(step, function) if isinstance(step, Operation) else step[0]
@@ -4449,9 +4380,8 @@ class _StepOperation(_SettlingOperation):
         if body is not None or _values(headers, "onced-erased") or not self.policy.lookup:
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
-        limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
         finder = _Finder(self.client, self.policy.lookup.function, functools.partial(_encode_found_step, has_happened=True))
-        answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
+        answer, found = finder.ask({**record, "within": _lookup_time(self.timeout)}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"
             raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")
@@ -5410,7 +5340,7 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
         raise ValueError("lookup requires lookup_name: a name that all instances of this service share and that nothing "
                          'else in the cluster uses, such as "shop/charge"')
     if observes and steps:
-        raise ValueError('steps cannot be used with mode="observe", because an observed handler has no reservation; '
+        raise ValueError('steps requires mode="protect", because an observed handler has no reservation; '
                          "remove one of them")
     if observes:
         return _Policy(timeout, for_requests=True)
@@ -5510,9 +5440,11 @@ class _Registration(_Polling):
         self.policy = _Policy(options["timeout"], steps=True, on_unknown=options["on_unknown"] or client._on_unknown,
                               declined=options["declined"])
         self.warned, self.resumes = False, options["resumes"]
-        self.register(name, options["scope"], _Origin({}))
         if self.resumes is None and not client._in_memory and (variable := next(filter(os.getenv, _SERVERLESS), None)):
-            _shared(_warn_of_serverless, client, variable)
+            raise ValueError(f"{variable} is set, so this process may be frozen during a resume, and charge twice; pass "
+                             f"resumes=False to the operation {name!r} and run a worker that resumes it, or pass "
+                             "resumes=True if the process stays awake")
+        self.register(name, options["scope"], _Origin({}))
 
     def order_of(self, text: str) -> _Order | None:
         return _Order(self.pays, self.pays.order(json.loads(text)), in_thread=self.is_async) if self.pays else None
@@ -5536,7 +5468,7 @@ class _Registration(_Polling):
     def call(self, key: Any, value: Any, account: Any) -> Any:
         with _NotingError():
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, _atomic_database())
             with _shared(_Attempts).tracking(attempt):
                 if stored := self.take(attempt, self.wait):
                     return _replayed_call(stored)
@@ -5549,7 +5481,7 @@ class _Registration(_Polling):
             if not self.has_loop():
                 self.loop, self.loop_pid = _running_loop(), os.getpid()
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, await _atomic_database_async(patience=1))
             with _shared(_Attempts).tracking(attempt):
                 if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
                         None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
@@ -5624,13 +5556,6 @@ class _Registration(_Polling):
             if error.code not in ("stale_token", "operation_pending"):
                 self.client.log.warning("the operation %r cannot be resumed now: %s", self.name, error)
             return None
-
-
-def _warn_of_serverless(client: Client, variable: str) -> bool:
-    """Returns True, so that _shared calls it once in a process."""
-    client.log.warning("%s is set, so this process may be frozen during a resume; pass resumes=False to its operations and "
-                       "run a worker that resumes them, or pass resumes=True if it stays awake", variable)
-    return True
 
 
 def _named_options(given: dict[str, Any]) -> dict[str, Any]:
@@ -6170,6 +6095,146 @@ def _guarded_matches(routes: list[_Route], methods: Iterable[str], paths: list[t
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# The names under which unmatched requests are logged and counted.
+
+_MAX_SUBJECT = 256  # bytes of a name in a report
+_MAX_UNMATCHED = 50  # names of requests
+_MAX_SIBLINGS = 8  # different segments after the same prefix; more are probably names, such as those of customers
+_MAX_NAME_DEPTH = 12  # segments
+_UNMATCHED_MEMORY = 24 * 3600  # seconds after which new names have room again, and each is logged again
+_NOT_AN_ID = re.compile(r"|v\d[a-z\d.]{0,8}|[a-z]{2,12}\d|[A-Za-z$._:-]{1,32}")
+
+
+class _RequestNames:
+    """Groups requests by their path without IDs, as the gateway does, so that a missing pattern results in few names."""
+
+    def __init__(self) -> None:
+        self.lock, self.since = threading.Lock(), time.monotonic()
+        self.names: set[str] = set()
+        self.children: dict[str, list[str]] = {}  # the segments that follow a prefix
+
+    def name(self, method: str, path: str) -> tuple[str, bool]:
+        """Returns the name of a request, such as "POST /orders/{id}/pay", and whether it is new."""
+        segments = path.removeprefix("/").split("/", _MAX_NAME_DEPTH)
+        with self.lock:
+            if time.monotonic() - self.since >= _UNMATCHED_MEMORY:
+                self.since, self.names, self.children = time.monotonic(), set(), {}
+            name = f"{method[:20]} "
+            for index, segment in enumerate(segments):
+                name += "/" + (self.generalize(name, segment) if index < _MAX_NAME_DEPTH else "*")
+            name = _shorten(name, _MAX_SUBJECT)
+            if name not in self.names and len(self.names) >= _MAX_UNMATCHED:
+                name = "other"
+            is_new = name not in self.names
+            self.names.add(name)
+        return name, is_new
+
+    def generalize(self, prefix: str, segment: str) -> str:
+        """Returns the segment after a prefix, or {id} in its place."""
+        known = self.children.get(prefix, [])
+        if segment in known:
+            return segment
+        if len(known) == _MAX_SIBLINGS:
+            return "{id}"
+        if not _NOT_AN_ID.fullmatch(segment):
+            _, colon, verb = segment.partition(":")
+            if not colon or not _NOT_AN_ID.fullmatch(verb):
+                return "{id}"
+            segment = f"{{id}}:{verb}"
+        if (segment not in known and len(self.names) < _MAX_UNMATCHED and len(prefix) < _MAX_SUBJECT
+                and len(self.children) < _MAX_UNMATCHED * _MAX_NAME_DEPTH):
+            self.children[prefix] = [*known, segment]
+        return segment
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Warnings about missing protection. They reach the log, and through the cluster, onced status.
+
+_REPORT_INTERVAL = 10
+_REPORT_TIMEOUT = 2
+_MAX_ENTRIES = 100  # of one report
+
+
+class _Reports:
+    """What this process reports to one cluster. A thread sends news at once, and repeats the warnings, because a node
+    forgets those that are not repeated."""
+
+    def __init__(self, client: Client) -> None:
+        self.client, self.lock, self.news = client, threading.Lock(), threading.Event()
+        self.warnings: dict[tuple[str, str], bool] = {}  # whether each logged kind and subject still applies
+        self.unmatched: collections.Counter[str] = collections.Counter()  # not reported yet
+        self.names, self.started = _RequestNames(), False
+
+    def warn(self, log: logging.Logger, kind: str, subject: str, message: str, *details: Any) -> None:
+        """Logs and reports a warning, unless it is known. The first placeholder of the message is for the subject."""
+        warning = kind, _shorten(subject, _MAX_SUBJECT)
+        with self.lock:
+            if warning in self.warnings or len(self.warnings) >= _MAX_ENTRIES:
+                return
+            self.warnings[warning] = True
+        log.warning(message, subject, *details)
+        self.send_soon()
+
+    def withdraw(self, kind: str, subject: str) -> None:
+        warning = kind, _shorten(subject, _MAX_SUBJECT)
+        with self.lock:
+            if warning in self.warnings:
+                self.warnings[warning] = False
+
+    def count_unmatched(self, method: str, path: str) -> str | None:
+        """Counts a request. Returns its name if that is new."""
+        name, is_new = self.names.name(method, path)
+        with self.lock:
+            self.unmatched[name] += 1
+        if not is_new:
+            return None
+        self.send_soon()
+        return name
+
+    def send_soon(self) -> None:
+        self.news.set()
+        with self.lock, contextlib.suppress(RuntimeError):  # The process is ending, or has too many threads.
+            if not self.started and not self.client._in_memory:
+                threading.Thread(target=self.run, name="onced-warnings", daemon=True).start()
+                self.started = True
+
+    def run(self) -> None:
+        while True:
+            self.news.clear()
+            self.report()
+            self.news.wait(_REPORT_INTERVAL)
+
+    def report(self) -> None:
+        """Sends the warnings separately, because older nodes refuse them. It keeps counts that no node has confirmed."""
+        with self.lock:
+            warnings = [{"kind": kind, "subject": subject} for (kind, subject), applies in self.warnings.items() if applies]
+            counts = dict(self.unmatched.most_common(_MAX_ENTRIES))
+        self.send("warnings", warnings)
+        if self.send("unmatched", [{"request": name, "count": count} for name, count in counts.items()]):
+            with self.lock:
+                self.unmatched -= collections.Counter(counts)
+
+    def send(self, field: str, entries: list[Any]) -> bool:
+        """Reports whether a node has accepted the entries."""
+        with contextlib.suppress(Exception):
+            if entries:
+                self.client._call("POST", "/v1/reports", {field: entries}, "", timeout=_REPORT_TIMEOUT, quiet=True)
+                return True
+        return False
+
+
+def _reports_by_cluster() -> dict[Hashable, _Reports]:
+    return {}
+
+
+def _reports_of(client: Client) -> _Reports:
+    """Returns the reports of a client. Those with the same options share them, because a program can create many."""
+    known: dict[Hashable, _Reports] = _shared(_reports_by_cluster)
+    cluster = client if client._in_memory else (client.token, *(node.url for node in client.nodes))
+    return known.get(cluster) or known.setdefault(cluster, _Reports(client))
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Notices a pattern with a guard that matches no route of the application.
 #
 # The routes of the framework decide. If they leave a doubt, the evidence is an unprotected request whose path differs from
@@ -6362,18 +6427,19 @@ class Client:
         """The ID of the cluster in use. The first call chooses it."""
         return self._binding.cluster or None
 
-    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         """Runs function once for a key, and returns its result. A repeated call returns the same.
 
         The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
         the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
         become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
-        response_not_kept.
+        response_not_kept. If it is an HTTP response, its Onced-Outcome applies, and a 5xx without that header is unknown.
 
         request describes the operation, with the same types. The same key with another request is an error. After an
         exception, the operation may have happened, so it does not run again until someone has settled the key. If
         nothing happened, the function raises NotExecuted. The options are those of reserve, and these:
 
+        account: the ID of the customer whose key it is. It must not be empty. Omit it if the work belongs to nobody.
         timeout: the longest time until the operation has taken effect. AsyncClient then cancels the function.
         lookup: a function of a Question that returns the result of an operation whose outcome is unknown, or NOT_FOUND.
             It requires timeout. To have it asked in the background too, pass the result of the method lookup.
@@ -6391,7 +6457,7 @@ class Client:
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        _warn_of_transaction(self, self.log, _name_of(function))
+        _refuse_transaction("once", _atomic_database())
         with _NotingError():
             return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
@@ -6413,6 +6479,7 @@ class Client:
         but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
 
         With resumes=False, the process only calls the operation. Use that where it can be frozen between requests.
+        On a serverless platform, resumes is required.
         A reload of the module that has registered the operation replaces its function and options for new attempts.
         """
         return NamedOperation(_Registration(self, name, function, options, is_async=False))
@@ -6430,14 +6497,6 @@ class Client:
         target = {"scope": scope, "account": account}
         try:
             reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, _ahead=_ahead, **target)
-            while (not reserved["replayed"] and "question" not in reserved
-                   and not self._binding.hold((scope or "", key, reserved.get("token")))):
-                # A holder on a replaced node has the same token. The next reservation gets another one.
-                # By its owner, a release keeps a named operation that was already pending.
-                holder = {"owner": fields["owner"]} if "operation" in fields else {"token": reserved["token"]}
-                self._post(key, "release", holder, "key", timeout=timeout, **target)
-                fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
-                reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
             if "question" in reserved:
                 raise _Asked(reserved["question"])
             if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
@@ -6492,7 +6551,7 @@ class Client:
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _request_json(request, self.log).encode())
-        account = None if account is None else _account_name(account, self.log)
+        account = None if account is ... else _given_account(account, self.log)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
 
@@ -6536,16 +6595,12 @@ class Client:
                 **_with_label_fields(options, self.log)}
 
     def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
-        held = (options.get("scope") or "", key, token)
-        result = self._post(key, call, {"token": token, **fields}, member, held=held, **options)
-        if call != "renew":
-            self._binding.drop(held)
-        return result
+        return self._post(key, call, {"token": token, **fields}, member, **options)
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False,
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, quiet=False,
               began=None, uncertain=False, begins=False, may_withhold_wait=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has. A quiet call leaves its failures to the caller. uncertain
+        A quiet call leaves its failures to the caller. uncertain
         says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
         With may_withhold_wait, a load balancer gets the wait only after a node has said that the key is busy, because a
         probe can reach another node than the try."""
@@ -6588,8 +6643,6 @@ class Client:
                 waiting = 0
             sent = False
             named = headers["Onced-Cluster"] = binding.name()
-            if held and not binding.hold(held):
-                raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
                 body = fields and _encode_fields({**fields, "wait": waiting})
                 limit = min(max(left, 0.05), _TRY_TIMEOUT)
@@ -6717,11 +6770,11 @@ class AsyncClient:
 
         return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
 
-    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    async def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
-        _warn_of_transaction_async(self._client, self._client.log, _name_of(function))
+        _refuse_transaction("once", await _atomic_database_async(patience=1))
         begin = functools.partial(self._client._begin, is_async=True)
         with _NotingError():
             operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
@@ -6759,7 +6812,7 @@ def _find_without_order(operation: Operation, wait: float, no_order: OncedError)
                 return redirect
             raise OncedError("idempotency_conflict", "the key was first used for a different request")
         if record.get("order_status") == "paid":  # Its response is a placeholder.
-            raise OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+            raise _order_is_paid()
         if record["state"] == "completed":
             return record
         if record["state"] != "in_progress":
@@ -6858,6 +6911,17 @@ class _Recorder:
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
         return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
+    def reply(self, request: Request) -> _Reply:
+        """Returns the response for the first client, or the rest of it."""
+        headers = _end_to_end(self.headers) + _markers(False, self.operation.expires)
+        headers += _passed_marks(request, self.status, self.headers)
+        return _Reply(self.status, headers, bytes(self.body), streamed=self.streaming)
+
+    def may_follow_effect(self) -> bool:
+        """Reports whether the response looks like that of a login check or a rate limiter, but can be the handler's."""
+        return (self.status in (401, 429) and not _values(self.headers, "onced-outcome")
+                and self.operation.watch.started is not False)
+
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
         if self.operation.stopped:
@@ -6892,6 +6956,8 @@ class _Recorder:
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:
             return "unknown", f"{reason} after the exception {raised}"
+        if self.status == 429 and watch.may_miss_error() and not self.operation.has_lookup:
+            return "unknown", f"{reason}, perhaps after an exception; if nothing has happened, set Onced-Outcome: not-executed"
         if releases:
             return "not-executed", ""
         if opens_guard and (raised := self.operation.watch.surprise(self.status)):  # It can be a bug after the charge.
@@ -6910,6 +6976,8 @@ def _misleads(status, outcome, follows_another) -> bool:
 #
 # With mode="observe", every request reaches its handler, and every response its client, as without the middleware.
 # Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
+#
+# mode="emergency" has one difference: a request with pays runs only if the lookup of its order allows it.
 
 _MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
 _OBSERVED_LOOKUP_TIME = 1  # seconds for which the lookup of its order can delay a request
@@ -6920,6 +6988,9 @@ _FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
 # What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
 _OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
                      "key_expired": "refused", "guard_already_done": "guarded"}
+
+# After these errors, the order of a request can still be determined.
+_NO_IDENTITY = "idempotency_key_required", "idempotency_key_invalid", "unauthenticated"
 
 
 class _Observer:
@@ -6941,7 +7012,7 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
-    stopped, has_steps = None, False  # as in Operation
+    stopped, has_steps, has_lookup = None, False, False  # as in Operation
 
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request
@@ -6949,7 +7020,9 @@ class _Observation:
         self.outer = _current.get()  # The hooks report to only one middleware.
         self.watch: _Watch = self.outer.watch if self.outer else _Watch()
         self.recorder = _Recorder(middleware.max_response, self)
+        self.is_admitted = False  # The functions of step 1 have succeeded.
         self.operation: Operation | None = None  # None if the request is not recorded
+        self.checks_order = middleware.mode == "emergency" and bool(route.labeler and route.labeler.pays)
         self.lock = threading.Lock()
         self.ended_at = 0.0
         self.settled = False  # The request has the reservation, or no longer tries to get it.
@@ -6958,30 +7031,54 @@ class _Observation:
 
     @contextlib.contextmanager
     def identifying(self) -> Iterator[None]:
-        """Surrounds step 1, whose errors do not reach the client."""
+        """Surrounds step 1, whose errors reach the client only if they keep its order from being checked."""
         try:
             yield
         except _Unprotected:
-            pass
+            self.checks_order = False
         except Exception as error:
+            if self.checks_order and getattr(error, "code", None) not in _NO_IDENTITY:
+                raise
             if not isinstance(error, OncedError):
                 self.middleware.log.exception("an observed request is not recorded")
             self.count("refused")
 
     def check_key(self) -> None:
         """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
-        if not self.middleware.key:
+        if not self.request._key_function and not self.checks_order:
             parse_key(_values(self.request.headers, "idempotency-key"))
 
-    def begin(self, account: Any) -> None:
-        """Starts to reserve the key."""
-        operation, observer = self.middleware.prepare(self.route, self.request, account), self.observer
+    def check_order(self) -> str:
+        """Returns the status of the order, or raises the refusal of the request. It needs no cluster."""
+        if not self.request._order:  # The request has no key or no account.
+            self.middleware.find_order(self.request)
+        status = self.request._order.status(self.middleware.client, _lookup_time(self.middleware.timeout))
+        if status in ("unpaid", "failed"):
+            return status
+        self.count("guarded")
+        if status == "paid":
+            raise _order_is_paid()
+        raise OncedError("guard_in_progress", "The order may be paid. Send the request again with the same key.", retry_after=1)
+
+    def admit(self, account: Any) -> None:
+        self.account, self.is_admitted = account, True
+
+    def begin(self) -> None:
+        """Checks the order in an emergency, and starts to reserve the key if step 1 has succeeded."""
+        status = self.checks_order and self.check_order()
+        self.checks_order = False
+        if self.is_admitted:
+            with self.identifying():
+                self.start(self.middleware.prepare(self.route, self.request, self.account), status)
+
+    def start(self, operation: Operation, status: str | bool) -> None:
+        observer = self.observer
         if isinstance(self.outer, _Observation) and self.outer.has_key_of(operation):
             return  # The middleware is used twice.
         if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
             return self.count("unrecorded")
         if order := self.request._order:  # After the start of the handler, the lookup could find its payment.
-            operation.options["pays"] = order.field(status=order.status(operation.client, _OBSERVED_LOOKUP_TIME))
+            operation.options["pays"] = order.field(status=status or order.status(operation.client, _OBSERVED_LOOKUP_TIME))
             operation.start()
         self.watch.hooked = _install_hooks()
         with self.lock:
@@ -7313,11 +7410,9 @@ def current_operation() -> Operation | None:
 # block it.
 _FUNCTION_SCOPE = "key:function"
 
-_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
-_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
-                "another's response. Set account to a function that returns the customer's ID, at a time when no "
-                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
-                'account="shared".')
+_NO_ACCOUNT = ('account is %r; expected a function that returns the ID of a request\'s customer, or "shared" if all callers '
+               'may get each other\'s responses. "shared" still finds the keys that were stored without account. A '
+               "function hides them, so add it while no client is retrying")
 _NO_HOOK = ("the middleware cannot see the exceptions that this version of %s handles, so a status such as 401 or 429 no "
             "longer frees a key, and its outcome is unknown. Upgrade onced, or use an earlier version of the framework. "
             "Until then, set the header Onced-Outcome: not-executed where nothing has happened.")
@@ -7340,19 +7435,20 @@ class _Middleware:
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
         pass through, and those that have a key are logged. The first element that matches applies. A Route gives
-        one element its own labels, guards, or pays.
+        one element its own labels, guards, or pays. An element without a method covers POST and PATCH. If a request
+        has an Idempotency-Key, it also covers PUT and DELETE, but without key, labels, guards, pays, lookup, and steps.
+        Such a request also matches with a final .json or .xml, and is refused if it joins calls with commas.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
-        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
+        first one with each key is recorded, and the cluster counts the duplicates. "emergency" is the same, but a
+        request with pays runs only if the lookup of its order says "unpaid" or "failed". The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
         ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
-    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
-        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
-        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
-        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
-        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
-        logs a warning. With accounts, the token needs the role "gateway".
+    account: is required. It is a function that returns the account of a Request, or None if the client is not logged
+        in. It can be asynchronous, and must not trust the client. An account is a string, a number, a UUID, or another
+        value whose text identifies it. With accounts, the token needs the role "gateway". With "shared" instead of a
+        function, everybody who knows a key and sends the same request gets its response.
     key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
         lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
         a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
@@ -7406,25 +7502,26 @@ class _Middleware:
             raise ValueError("keep_headers has no effect with omit_response, which stores no headers; remove one of them")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        if mode not in ("protect", "observe"):
-            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
-        if account and account != "shared" and not callable(account):
-            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        if mode not in ("protect", "observe", "emergency"):
+            raise ValueError(f'mode is {mode!r}; expected "protect", "observe", or "emergency"')
+        if account != "shared" and not callable(account):
+            raise ValueError(_NO_ACCOUNT % (account,))
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
-        self.observes = mode == "observe"
-        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
+        self.mode, self.observes = mode, mode != "protect"
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
+        self.scope_prefix = f"{scope} " if scope else ""
         if key:
             scope = f"{_text_for('scope', scope, format, self.log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         self.account, self.scope, self.optional = account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
+        self.updates = _update_routes(self.routes)
         if any(route.labeler and route.labeler.pays for route in self.routes):
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
@@ -7455,42 +7552,63 @@ class _Middleware:
             self.poller.use()
         self._patterns.check(request)
         keys = _values(request.headers, "idempotency-key")
-        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
-        if may_pass and not self.has_guards:
+        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys, self.scope))
+        if may_pass and not keys and not self.has_guards:
             return None
         roots = "", request.root, _mount_of(request) if self.has_guards else ""
-        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in roots))
-        paths = [_segments(path) for path in request.paths]
+        paths = [root + path for path in (*aliases, request.path) for root in roots]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
-        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        guarded = _guarded_matches(self.routes, methods, paths) if self.has_guards else ()
-        if may_pass and not guarded:
+        route = self.match(request, self.routes, methods, paths)
+        if keys and not route:
+            route = self.match_with_key(request, methods, paths)
+        if route in self.updates:
+            may_pass = self.is_inside(keys, self.scope_of(route))
+        if not route or may_pass and not route.is_guarded():
             return None
-        route = request.route = guarded[0] if guarded else next(matches, None)
-        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards or other.labeler.pays != route.labeler.pays
-                                   for other in guarded[1:])
-        if route:
-            _note_protection()
-        if route and self.warnings:
-            self.warn_of_shared_keys(request)
+        request.route = route
+        request._key_function = None if route in self.updates else self.key
+        _note_protection()
         return route
 
-    def warn_of_shared_keys(self, request: Request) -> None:
-        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
-        with contextlib.suppress(IndexError):
-            if name:
-                self.log.warning(self.warnings.pop(), name[:100])
+    def match(self, request: Request, routes: list[_Route], methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the first route for any of the methods and paths. One with a guard has precedence."""
+        request.paths = tuple(dict.fromkeys(paths))
+        split = [_segments(path) for path in request.paths]
+        guarded = _guarded_matches(routes, methods, split) if self.has_guards else ()
+        request.is_ambiguous = any(other.labeler.guards != guarded[0].labeler.guards
+                                   or other.labeler.pays != guarded[0].labeler.pays for other in guarded[1:])
+        matches = (r for r in routes if not methods.isdisjoint(r.methods) and any(map(r.matches, split)))
+        return guarded[0] if guarded else next(matches, None)
 
-    def is_inside(self, keys: list[str]) -> bool:
+    def match_with_key(self, request: Request, methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the route that covers a request only because it has an Idempotency-Key."""
+        routes = self.routes + self.updates
+        plain = [_without_suffix(path) for path in paths]
+        route = self.match(request, self.updates, methods, paths) or self.match(request, routes, methods, plain)
+        if route or current_operation() or request.header("Onced-Token"):  # The last two protect joined calls as a whole.
+            return route
+        request._is_joined = True
+        return self.match(request, routes, methods, _joined_calls(paths + plain))
+
+    def scope_of(self, route: _Route) -> str:
+        """Some clients reuse the key of a POST for a PUT or a DELETE, so those have their own scopes."""
+        if route not in self.updates:
+            return self.scope
+        return self.scope_prefix + "method:" + min(route.methods)
+
+    def is_inside(self, keys: list[str], scope: str) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
         outer = current_operation()
-        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == scope
                     and (outer.target["account"] is None) == (not self.account))
 
     def identify(self, request: Request) -> Any:
         """Returns the result of the account function, which can be awaitable."""
+        if request._is_joined:
+            raise OncedError("invalid_request", "nothing was started, because the path is ambiguous: it joins several "
+                             "calls with commas; send each call in its own request")
         if len(request.body) > self.max_request:
             raise _too_large(self.max_request)
         return self.account(request) if self.account else None
@@ -7498,10 +7616,10 @@ class _Middleware:
     def admit(self, request: Request) -> Any:
         """Calls the key, account, labels, and order functions, and returns the account. An optional key comes first,
         because a request without one needs no account."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             self.find_key(request)
         account = self.find_account(request)
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 self.find_key(request)
@@ -7512,14 +7630,19 @@ class _Middleware:
                 found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
             request.label_fields = labeler.fields(request, found)
             if labeler.pays:
-                with labeler.finding_order():
-                    order = self.call_with_body(labeler.order_function, request)
-                self._use_order(request, order)
+                self.find_order(request)
         return account
 
+    def find_order(self, request: Request) -> None:
+        labeler = request.route.labeler
+        with labeler.finding_order():
+            order = self.call_with_body(labeler.order_function, request)
+        self._use_order(request, order)
+
     def _use_order(self, request: Request, order: Any) -> None:
+        in_thread = self._looks_up_in_thread or self.mode == "observe"
         try:
-            request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+            request._order = _Order(request.route.labeler.pays, order, in_thread, self._run_lookup)
         except OncedError as error:
             if self.observes:  # There is nothing to replay.
                 raise
@@ -7536,7 +7659,7 @@ class _Middleware:
             labeler.check_gateway(request)
         if labeler and not self.key:
             keys = _values(request.headers, "idempotency-key")
-            if self.is_inside(keys):
+            if self.is_inside(keys, self.scope):
                 self.pass_inside(request)
             if self.account:
                 self.check_account(account)
@@ -7554,7 +7677,7 @@ class _Middleware:
 
     def call_with_body(self, function: Callable, request: Request) -> Any:
         """Calls a function that can read the body, and can be asynchronous."""
-        raise NotImplementedError
+        return _call_in_loop(lambda: function(request), CALL_TIMEOUT)
 
     @contextlib.contextmanager
     def finding_key(self, request: Request) -> Iterator[None]:
@@ -7628,7 +7751,9 @@ class _Middleware:
         request.passes_mark = bool(outer and outer.options.keys() & {"labels", "pays"} or _values(request.headers, "onced-token"))
         observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
         policy = replace(self.policy, order=request._order) if request._order else self.policy
-        return policy.operation(self.client, key, self.scope, account, {
+        if route in self.updates:  # The lookup and the steps describe the POST.
+            policy = replace(policy, lookup=None, steps=False)
+        return policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
@@ -7698,19 +7823,20 @@ class _Middleware:
     def end(self, operation: Operation, recorder: _Recorder, request: Request, _ending: tuple | None = None) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, stored, reason = _ending or self.ending(recorder, request)
-        status, headers = recorder.status, _end_to_end(recorder.headers)
-        operation.end(outcome, stored, reason)
+        if outcome == "not-executed" and operation.has_lookup and recorder.may_follow_effect():
+            operation.end(*operation.look_up())  # The client still gets the response of the handler.
+        else:
+            operation.end(outcome, stored, reason)
         operation.record_or_continue()
         if operation.stopped:
             reply = self.refuse(operation.stopped, request=request)
         elif operation.other:
             reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
-              or _misleads(status, outcome, operation.follows_another())):
+              or _misleads(recorder.status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
-            headers += _markers(False, operation.expires) + _passed_marks(request, status, recorder.headers)
-            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
+            return recorder.reply(request)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
         return reply
@@ -7815,8 +7941,7 @@ async def _end_async(middleware: _Middleware, operation: Operation, recorder: _R
         if outcome == "executed":
             operation.end(*ending)
             fields = {"token": operation.token, "response": response}
-            first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target,
-                                               held=(middleware.scope or "", operation.key, operation.token))
+            first = operation._ahead = _Member(operation.client, operation.key, "complete", fields, **operation.target)
     return await _in_thread(middleware.end, operation, recorder, request, ending, _after=first)
 
 
@@ -7859,11 +7984,25 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
-        super().__init__(app, protect, **options)
+        # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
+        # application has no lifespan, and starts anyway.
+        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.invalid = None  # what is wrong with the options
+        try:
+            super().__init__(app, protect, **options)
+        except ValueError as error:
+            if not self.in_starlette:
+                raise
+            self.invalid = str(error)
+            return
         self.running = set()  # the tasks of protected requests
         self._account_blocks = self.account and not inspect.iscoroutinefunction(self.account)
 
     async def __call__(self, scope, receive, send):
+        if self.invalid:
+            if scope["type"] == "lifespan":
+                await send({"type": "lifespan.startup.failed", "message": self.invalid})
+            raise ValueError(self.invalid)
         if scope["type"] == "lifespan":
             return await self.lifespan(scope, receive, send)
         if scope["type"] != "http":
@@ -7933,10 +8072,10 @@ class ASGIMiddleware(_Middleware):
 
     async def admit_async(self, request: Request) -> Any:
         """Is like admit. Synchronous functions run in a thread."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             await self.find_key_async(request)
         account = await _awaited(await _in_thread(self.identify, request) if self._account_blocks else self.identify(request))
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 await self.find_key_async(request)
@@ -7962,6 +8101,7 @@ class ASGIMiddleware(_Middleware):
         recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
         finishing = None  # the task of steps 4 and 5, if they start before the application returns
         complete = False  # The application has ended its response.
+        is_sent = False  # The client has the response, although it is not stored yet.
         messages = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive():
@@ -7974,10 +8114,17 @@ class ASGIMiddleware(_Middleware):
             await channel.send_reply(await _end_async(self, operation, recorder, request))
 
         async def finish_if_final() -> None:
-            nonlocal finishing
-            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
+            nonlocal finishing, is_sent
+            if finishing or is_sent or not complete:
+                return
+            if operation.watch.is_final(recorder.status, recorder.headers):
                 finishing = asyncio.ensure_future(finish())
                 await asyncio.wait([finishing])
+            elif operation.watch.in_background and recorder.outcome()[0] == "executed":
+                # FastAPI commits only after the background tasks. The record waits for that, but the client does not.
+                is_sent = operation.outlasts_timeout = True
+                await channel.send_reply(recorder.reply(request))
+                channel.disconnect()
 
         async def send(message):
             nonlocal complete
@@ -7989,9 +8136,9 @@ class ASGIMiddleware(_Middleware):
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
                 if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head(request))
+                    await channel.put(_start_message(recorder.status, recorder.head(request)))
                 if data:
-                    await channel.send_body(data)
+                    await channel.put({"type": "http.response.body", "body": data, "more_body": True})
                 if not message.get("more_body") and not complete:
                     complete = True
                     await finish_if_final()
@@ -8007,16 +8154,17 @@ class ASGIMiddleware(_Middleware):
                                if not name.startswith("http.response.")}
         _current.set(operation)
         operation.watch.before_background = finish_if_final
-        _watch_route(scope, operation.watch)
+        _watch_route(scope, operation.watch, self.in_starlette)
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
-            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
+            await asyncio.wait_for(handler, None if finishing or is_sent else 0)  # The timeout ends with the response.
         except BaseException as error:  # A server that shuts down can cancel the task.
             handler.cancel()
             ended.set()
             own = _own_error(operation, error)
-            await (finishing or _in_thread(operation.fail, own))
+            failure = RuntimeError(own) if is_sent else own  # The NotExecuted of a task must not release the key.
+            await (finishing or _in_thread(operation.fail, failure))
             reply = None if finishing else self.refuse_stopped(recorder, request, error)
             if not reply:
                 if own is error:
@@ -8101,17 +8249,19 @@ class _Channel:
         self.sent.set()
 
     async def send_reply(self, reply: _Reply) -> None:
-        if not reply.streamed:
-            await self.send_start(reply.status, reply.all_headers())
-        await self.send_body(reply.body, more=False)
+        for message in _messages_of(reply):
+            await self.put(message)
         self.replied = True
 
-    async def send_start(self, status, headers):
-        headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
-        await self.put({"type": "http.response.start", "status": status, "headers": headers})
 
-    async def send_body(self, data, more=True):
-        await self.put({"type": "http.response.body", "body": data, "more_body": more})
+def _start_message(status: int, headers: list) -> dict:
+    encoded = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
+    return {"type": "http.response.start", "status": status, "headers": encoded}
+
+
+def _messages_of(reply: _Reply) -> list[dict]:
+    start = [] if reply.streamed else [_start_message(reply.status, reply.all_headers())]
+    return [*start, {"type": "http.response.body", "body": reply.body, "more_body": False}]
 
 
 async def _pass_asgi(app: Callable, passage: _Passage, scope: dict, receive: Callable, send: Callable) -> None:
@@ -8175,14 +8325,21 @@ async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, r
             if length.isdecimal() and int(length) > middleware.max_request:
                 raise _too_large(middleware.max_request)
             request.body = await read_body()
-            await _in_thread(observation.begin, await middleware.admit_async(request))
+            observation.admit(await middleware.admit_async(request))
+        if observation.checks_order:
+            _loop.set(asyncio.get_running_loop())
+        await _in_thread(observation.begin)
+    except OncedError as error:
+        for message in _messages_of(middleware.refuse(error, request=request)):
+            await send(message)
+        return
     except BaseException:
         observation.end("not-executed")
         raise
     if not observation.operation:
         return await middleware.app(request.context, receive_again, send)
     watch.before_background = watch.before_background or finish_if_final
-    _watch_route(request.context, watch)
+    _watch_route(request.context, watch, middleware.in_starlette)
     with observation.running():
         await middleware.app(request.context, receive_again, tap)
     recorder.cut_short = not complete
@@ -8503,12 +8660,16 @@ def _observe_wsgi(middleware: WSGIMiddleware, observation: _Observation, start_r
     request, recorder = observation.request, observation.recorder
     environ = request.context
     source = environ["wsgi.input"] = _Rewindable(environ["wsgi.input"])
-    with observation.identifying():
-        observation.check_key()
-        if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
-            raise _too_large(middleware.max_request)
-        request.body = middleware.read_body(environ)
-        observation.begin(middleware.admit(request))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
+                raise _too_large(middleware.max_request)
+            request.body = middleware.read_body(environ)
+            observation.admit(middleware.admit(request))
+        observation.begin()
+    except OncedError as error:
+        return [middleware.refuse(error, request=request).start_wsgi(start_response)]
     is_whole = 0 < len(request.body) <= middleware.max_request
     environ["wsgi.input"] = io.BytesIO(request.body) if is_whole else source.rewind()
     if not observation.operation:
@@ -8569,11 +8730,11 @@ class DjangoMiddleware(_Middleware):
         if route is None:
             passage = _passage_of(self._patterns, found)
             return _pass_django(self.app, passage, request) if passage else self.app(request)
-        _warn_of_transaction(self.client, self.log, f"DjangoMiddleware for {route.text}")
         if getattr(request, "resolver_match", None):  # The middleware decorates the view.
             self.process_view(request)
         if self.observes:
             return _observe_django(self, _Observation(self, route, found))
+        _refuse_transaction("DjangoMiddleware", _atomic_database())
         try:
             found.body = self.read_body(request)
             operation = self.begin(route, found, self.admit(found))
@@ -8630,8 +8791,9 @@ class DjangoMiddleware(_Middleware):
         cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
         recorder.start(response.status_code, [*response.items(), *cookies])
         # Django does not call process_view if a function in MIDDLEWARE wraps this object.
-        has_view = hasattr(request, "onced_started") or recorder.operation.watch.has_view
-        if 400 <= response.status_code < 500 and not has_view and not recorder.operation.watch.unwatched():
+        watch = recorder.operation.watch
+        watch.has_view = watch.has_view or hasattr(request, "onced_started")
+        if 400 <= response.status_code < 500 and not watch.has_view and not watch.unwatched():
             recorder.headers.append(("onced-outcome", "not-executed"))
 
     def read_body(self, request: Any) -> bytes:
@@ -8826,10 +8988,14 @@ def _pass_django(app: Callable, passage: _Passage, request: Any) -> Any:
 
 def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
     found = observation.request
-    with observation.identifying():
-        observation.check_key()
-        found.body = middleware.read_body(found.context)
-        observation.begin(middleware.admit(found))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            found.body = middleware.read_body(found.context)
+            observation.admit(middleware.admit(found))
+        observation.begin()
+    except OncedError as error:
+        return middleware.respond(middleware.refuse(error, request=found))
     if not observation.operation:
         return middleware.app(found.context)
     with observation.running():

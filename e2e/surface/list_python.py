@@ -20,7 +20,7 @@ MEMBERS = {
 }
 
 # A valid value for each option that a method can take without naming it.
-OPTIONS = {"scope": "", "account": None, "timeout": 60, "lease": 60, "retention": 60, "tombstone": 60, "wait": 0,
+OPTIONS = {"scope": "", "account": "ann", "timeout": 60, "lease": 60, "retention": 60, "tombstone": 60, "wait": 0,
            "on_lapse": "retry", "owner": "a", "route": "POST /a"}
 
 keys = (f"key-{i}" for i in itertools.count())
@@ -80,7 +80,7 @@ async def call(client, method, options):
     operation = (lambda: asyncio.sleep(0)) if inspect.iscoroutinefunction(function) else (lambda: None)
     args = {"once": [operation], "reserve": []}.get(method)
     if args is None:
-        token = onced.Client(sys.argv[1]).reserve(key)["token"]
+        token = onced.Client(sys.argv[1]).reserve(key, account=options.get("account"))["token"]
         args = {"complete": [token, {"status": 200}], "get": []}.get(method, [token])
     result = function(key, *args, **options)
     if inspect.isawaitable(result):

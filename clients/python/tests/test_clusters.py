@@ -106,7 +106,7 @@ class Clusters(unittest.TestCase):
         with mock.patch.dict(os.environ, ONCED_CLUSTER_ID=first + "\n"):
             self.assertEqual(onced.Client().cluster_id, first)
             self.assertEqual(onced.AsyncClient(cluster_id=second).cluster_id, second)
-            self.assertEqual(onced.WSGIMiddleware(None, [], cluster_id=second).client.cluster_id, second)
+            self.assertEqual(onced.WSGIMiddleware(None, [], account="shared", cluster_id=second).client.cluster_id, second)
         for invalid in "production", "A" * 32, 7:
             with self.assertRaisesRegex(ValueError, "32 hexadecimal digits"):
                 onced.Client(cluster_id=invalid)

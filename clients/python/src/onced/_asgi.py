@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import inspect
+import sys
 import threading
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -29,11 +30,25 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
-        super().__init__(app, protect, **options)
+        # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
+        # application has no lifespan, and starts anyway.
+        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.invalid = None  # what is wrong with the options
+        try:
+            super().__init__(app, protect, **options)
+        except ValueError as error:
+            if not self.in_starlette:
+                raise
+            self.invalid = str(error)
+            return
         self.running = set()  # the tasks of protected requests
         self._account_blocks = self.account and not inspect.iscoroutinefunction(self.account)
 
     async def __call__(self, scope, receive, send):
+        if self.invalid:
+            if scope["type"] == "lifespan":
+                await send({"type": "lifespan.startup.failed", "message": self.invalid})
+            raise ValueError(self.invalid)
         if scope["type"] == "lifespan":
             return await self.lifespan(scope, receive, send)
         if scope["type"] != "http":
@@ -103,10 +118,10 @@ class ASGIMiddleware(_Middleware):
 
     async def admit_async(self, request: Request) -> Any:
         """Is like admit. Synchronous functions run in a thread."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             await self.find_key_async(request)
         account = await _awaited(await _in_thread(self.identify, request) if self._account_blocks else self.identify(request))
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 await self.find_key_async(request)
@@ -132,6 +147,7 @@ class ASGIMiddleware(_Middleware):
         recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
         finishing = None  # the task of steps 4 and 5, if they start before the application returns
         complete = False  # The application has ended its response.
+        is_sent = False  # The client has the response, although it is not stored yet.
         messages = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive():
@@ -144,10 +160,17 @@ class ASGIMiddleware(_Middleware):
             await channel.send_reply(await _end_async(self, operation, recorder, request))
 
         async def finish_if_final() -> None:
-            nonlocal finishing
-            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
+            nonlocal finishing, is_sent
+            if finishing or is_sent or not complete:
+                return
+            if operation.watch.is_final(recorder.status, recorder.headers):
                 finishing = asyncio.ensure_future(finish())
                 await asyncio.wait([finishing])
+            elif operation.watch.in_background and recorder.outcome()[0] == "executed":
+                # FastAPI commits only after the background tasks. The record waits for that, but the client does not.
+                is_sent = operation.outlasts_timeout = True
+                await channel.send_reply(recorder.reply(request))
+                channel.disconnect()
 
         async def send(message):
             nonlocal complete
@@ -159,9 +182,9 @@ class ASGIMiddleware(_Middleware):
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
                 if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head(request))
+                    await channel.put(_start_message(recorder.status, recorder.head(request)))
                 if data:
-                    await channel.send_body(data)
+                    await channel.put({"type": "http.response.body", "body": data, "more_body": True})
                 if not message.get("more_body") and not complete:
                     complete = True
                     await finish_if_final()
@@ -177,16 +200,17 @@ class ASGIMiddleware(_Middleware):
                                if not name.startswith("http.response.")}
         _current.set(operation)
         operation.watch.before_background = finish_if_final
-        _watch_route(scope, operation.watch)
+        _watch_route(scope, operation.watch, self.in_starlette)
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
-            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
+            await asyncio.wait_for(handler, None if finishing or is_sent else 0)  # The timeout ends with the response.
         except BaseException as error:  # A server that shuts down can cancel the task.
             handler.cancel()
             ended.set()
             own = _own_error(operation, error)
-            await (finishing or _in_thread(operation.fail, own))
+            failure = RuntimeError(own) if is_sent else own  # The NotExecuted of a task must not release the key.
+            await (finishing or _in_thread(operation.fail, failure))
             reply = None if finishing else self.refuse_stopped(recorder, request, error)
             if not reply:
                 if own is error:
@@ -271,17 +295,19 @@ class _Channel:
         self.sent.set()
 
     async def send_reply(self, reply: _Reply) -> None:
-        if not reply.streamed:
-            await self.send_start(reply.status, reply.all_headers())
-        await self.send_body(reply.body, more=False)
+        for message in _messages_of(reply):
+            await self.put(message)
         self.replied = True
 
-    async def send_start(self, status, headers):
-        headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
-        await self.put({"type": "http.response.start", "status": status, "headers": headers})
 
-    async def send_body(self, data, more=True):
-        await self.put({"type": "http.response.body", "body": data, "more_body": more})
+def _start_message(status: int, headers: list) -> dict:
+    encoded = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
+    return {"type": "http.response.start", "status": status, "headers": encoded}
+
+
+def _messages_of(reply: _Reply) -> list[dict]:
+    start = [] if reply.streamed else [_start_message(reply.status, reply.all_headers())]
+    return [*start, {"type": "http.response.body", "body": reply.body, "more_body": False}]
 
 
 async def _pass_asgi(app: Callable, passage: _Passage, scope: dict, receive: Callable, send: Callable) -> None:
@@ -345,14 +371,21 @@ async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, r
             if length.isdecimal() and int(length) > middleware.max_request:
                 raise _too_large(middleware.max_request)
             request.body = await read_body()
-            await _in_thread(observation.begin, await middleware.admit_async(request))
+            observation.admit(await middleware.admit_async(request))
+        if observation.checks_order:
+            _loop.set(asyncio.get_running_loop())
+        await _in_thread(observation.begin)
+    except OncedError as error:
+        for message in _messages_of(middleware.refuse(error, request=request)):
+            await send(message)
+        return
     except BaseException:
         observation.end("not-executed")
         raise
     if not observation.operation:
         return await middleware.app(request.context, receive_again, send)
     watch.before_background = watch.before_background or finish_if_final
-    _watch_route(request.context, watch)
+    _watch_route(request.context, watch, middleware.in_starlette)
     with observation.running():
         await middleware.app(request.context, receive_again, tap)
     recorder.cut_short = not complete

@@ -26,7 +26,7 @@ from ._enums import _text_for
 from ._errors import OncedError, _Asked, _is_guard_refusal
 from ._fingerprint import fingerprint
 from ._hooks import _current
-from ._keys import _account_name, tenant_of
+from ._keys import _account_name, _given_account, tenant_of
 from ._labels import _explain_old_node, _with_label_fields
 from ._limits import _TRY_TIMEOUT, CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
@@ -39,7 +39,7 @@ from ._orders import Pays
 from ._outage import _CheckedSocket, _hurries, _is_down, _is_silent, _is_total_outage, _note_wait, _should_log, _watch_nodes
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
-from ._transactions import _name_of, _warn_of_transaction, _warn_of_transaction_async
+from ._transactions import _atomic_database, _atomic_database_async, _refuse_transaction
 from ._transport import _Node, _decode_result, _encode_fields, _path, _shorten
 from ._uncompared import _request_json
 from ._unmatched import _note_protection
@@ -83,18 +83,19 @@ class Client:
         """The ID of the cluster in use. The first call chooses it."""
         return self._binding.cluster or None
 
-    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         """Runs function once for a key, and returns its result. A repeated call returns the same.
 
         The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
         the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
         become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
-        response_not_kept.
+        response_not_kept. If it is an HTTP response, its Onced-Outcome applies, and a 5xx without that header is unknown.
 
         request describes the operation, with the same types. The same key with another request is an error. After an
         exception, the operation may have happened, so it does not run again until someone has settled the key. If
         nothing happened, the function raises NotExecuted. The options are those of reserve, and these:
 
+        account: the ID of the customer whose key it is. It must not be empty. Omit it if the work belongs to nobody.
         timeout: the longest time until the operation has taken effect. AsyncClient then cancels the function.
         lookup: a function of a Question that returns the result of an operation whose outcome is unknown, or NOT_FOUND.
             It requires timeout. To have it asked in the background too, pass the result of the method lookup.
@@ -112,7 +113,7 @@ class Client:
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        _warn_of_transaction(self, self.log, _name_of(function))
+        _refuse_transaction("once", _atomic_database())
         with _NotingError():
             return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
@@ -134,6 +135,7 @@ class Client:
         but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
 
         With resumes=False, the process only calls the operation. Use that where it can be frozen between requests.
+        On a serverless platform, resumes is required.
         A reload of the module that has registered the operation replaces its function and options for new attempts.
         """
         return NamedOperation(_Registration(self, name, function, options, is_async=False))
@@ -205,7 +207,7 @@ class Client:
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _request_json(request, self.log).encode())
-        account = None if account is None else _account_name(account, self.log)
+        account = None if account is ... else _given_account(account, self.log)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         return self._take(operation, wait) or operation
 
@@ -424,11 +426,11 @@ class AsyncClient:
 
         return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
 
-    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+    async def once(self, key, function, request=None, *, scope="", account=..., wait=0, **options):
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
-        _warn_of_transaction_async(self._client, self._client.log, _name_of(function))
+        _refuse_transaction("once", await _atomic_database_async(patience=1))
         begin = functools.partial(self._client._begin, is_async=True)
         with _NotingError():
             operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)

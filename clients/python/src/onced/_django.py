@@ -24,7 +24,7 @@ from ._recorder import _Recorder, _Reply
 from ._refusals import _own_error
 from ._request import Request
 from ._responses import _values
-from ._transactions import _warn_of_transaction
+from ._transactions import _atomic_database, _refuse_transaction
 from ._unmatched import _Passage, _passage_of
 from ._wsgi import _request_of_environ
 from ._workers import _in_thread
@@ -60,11 +60,11 @@ class DjangoMiddleware(_Middleware):
         if route is None:
             passage = _passage_of(self._patterns, found)
             return _pass_django(self.app, passage, request) if passage else self.app(request)
-        _warn_of_transaction(self.client, self.log, f"DjangoMiddleware for {route.text}")
         if getattr(request, "resolver_match", None):  # The middleware decorates the view.
             self.process_view(request)
         if self.observes:
             return _observe_django(self, _Observation(self, route, found))
+        _refuse_transaction("DjangoMiddleware", _atomic_database())
         try:
             found.body = self.read_body(request)
             operation = self.begin(route, found, self.admit(found))
@@ -121,8 +121,9 @@ class DjangoMiddleware(_Middleware):
         cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
         recorder.start(response.status_code, [*response.items(), *cookies])
         # Django does not call process_view if a function in MIDDLEWARE wraps this object.
-        has_view = hasattr(request, "onced_started") or recorder.operation.watch.has_view
-        if 400 <= response.status_code < 500 and not has_view and not recorder.operation.watch.unwatched():
+        watch = recorder.operation.watch
+        watch.has_view = watch.has_view or hasattr(request, "onced_started")
+        if 400 <= response.status_code < 500 and not watch.has_view and not watch.unwatched():
             recorder.headers.append(("onced-outcome", "not-executed"))
 
     def read_body(self, request: Any) -> bytes:
@@ -317,10 +318,14 @@ def _pass_django(app: Callable, passage: _Passage, request: Any) -> Any:
 
 def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
     found = observation.request
-    with observation.identifying():
-        observation.check_key()
-        found.body = middleware.read_body(found.context)
-        observation.begin(middleware.admit(found))
+    try:
+        with observation.identifying():
+            observation.check_key()
+            found.body = middleware.read_body(found.context)
+            observation.admit(middleware.admit(found))
+        observation.begin()
+    except OncedError as error:
+        return middleware.respond(middleware.refuse(error, request=found))
     if not observation.operation:
         return middleware.app(found.context)
     with observation.running():

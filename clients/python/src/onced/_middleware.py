@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
@@ -20,7 +19,7 @@ from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks, _unhookable_frameworks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
 from ._labeling import _Labeler, _guarded_matches, _mount_of, _routes_of
-from ._limits import NAVIGATION_WAIT
+from ._limits import CALL_TIMEOUT, NAVIGATION_WAIT
 from ._lookups import _FoundResponses
 from ._noorder import _find_without_order
 from ._observe import _Observation, _Observer
@@ -36,7 +35,7 @@ from ._refusals import _own_error
 from ._reports import _reports_of
 from ._request import Request
 from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
-from ._routes import _Route, _segments
+from ._routes import _Route, _joined_calls, _segments, _update_routes, _without_suffix
 from ._transport import _shorten
 from ._unmatched import _note_protection
 
@@ -54,11 +53,9 @@ def current_operation() -> Operation | None:
 # block it.
 _FUNCTION_SCOPE = "key:function"
 
-_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
-_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
-                "another's response. Set account to a function that returns the customer's ID, at a time when no "
-                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
-                'account="shared".')
+_NO_ACCOUNT = ('account is %r; expected a function that returns the ID of a request\'s customer, or "shared" if all callers '
+               'may get each other\'s responses. "shared" still finds the keys that were stored without account. A '
+               "function hides them, so add it while no client is retrying")
 _NO_HOOK = ("the middleware cannot see the exceptions that this version of %s handles, so a status such as 401 or 429 no "
             "longer frees a key, and its outcome is unknown. Upgrade onced, or use an earlier version of the framework. "
             "Until then, set the header Onced-Outcome: not-executed where nothing has happened.")
@@ -81,19 +78,20 @@ class _Middleware:
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
         pass through, and those that have a key are logged. The first element that matches applies. A Route gives
-        one element its own labels, guards, or pays.
+        one element its own labels, guards, or pays. An element without a method covers POST and PATCH. If a request
+        has an Idempotency-Key, it also covers PUT and DELETE, but without key, labels, guards, pays, lookup, and steps.
+        Such a request also matches with a final .json or .xml, and is refused if it joins calls with commas.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
-        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
+        first one with each key is recorded, and the cluster counts the duplicates. "emergency" is the same, but a
+        request with pays runs only if the lookup of its order says "unpaid" or "failed". The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
         ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
-    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
-        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
-        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
-        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
-        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
-        logs a warning. With accounts, the token needs the role "gateway".
+    account: is required. It is a function that returns the account of a Request, or None if the client is not logged
+        in. It can be asynchronous, and must not trust the client. An account is a string, a number, a UUID, or another
+        value whose text identifies it. With accounts, the token needs the role "gateway". With "shared" instead of a
+        function, everybody who knows a key and sends the same request gets its response.
     key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
         lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
         a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
@@ -147,25 +145,26 @@ class _Middleware:
             raise ValueError("keep_headers has no effect with omit_response, which stores no headers; remove one of them")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        if mode not in ("protect", "observe"):
-            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
-        if account and account != "shared" and not callable(account):
-            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        if mode not in ("protect", "observe", "emergency"):
+            raise ValueError(f'mode is {mode!r}; expected "protect", "observe", or "emergency"')
+        if account != "shared" and not callable(account):
+            raise ValueError(_NO_ACCOUNT % (account,))
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
         guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
-        self.observes = mode == "observe"
-        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
+        self.mode, self.observes = mode, mode != "protect"
         account = None if account == "shared" else account
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log = log or self.client.log
+        self.scope_prefix = f"{scope} " if scope else ""
         if key:
             scope = f"{_text_for('scope', scope, format, self.log)} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         self.account, self.scope, self.optional = account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
+        self.updates = _update_routes(self.routes)
         if any(route.labeler and route.labeler.pays for route in self.routes):
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
@@ -196,42 +195,63 @@ class _Middleware:
             self.poller.use()
         self._patterns.check(request)
         keys = _values(request.headers, "idempotency-key")
-        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
-        if may_pass and not self.has_guards:
+        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys, self.scope))
+        if may_pass and not keys and not self.has_guards:
             return None
         roots = "", request.root, _mount_of(request) if self.has_guards else ""
-        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in roots))
-        paths = [_segments(path) for path in request.paths]
+        paths = [root + path for path in (*aliases, request.path) for root in roots]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
-        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        guarded = _guarded_matches(self.routes, methods, paths) if self.has_guards else ()
-        if may_pass and not guarded:
+        route = self.match(request, self.routes, methods, paths)
+        if keys and not route:
+            route = self.match_with_key(request, methods, paths)
+        if route in self.updates:
+            may_pass = self.is_inside(keys, self.scope_of(route))
+        if not route or may_pass and not route.is_guarded():
             return None
-        route = request.route = guarded[0] if guarded else next(matches, None)
-        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards or other.labeler.pays != route.labeler.pays
-                                   for other in guarded[1:])
-        if route:
-            _note_protection()
-        if route and self.warnings:
-            self.warn_of_shared_keys(request)
+        request.route = route
+        request._key_function = None if route in self.updates else self.key
+        _note_protection()
         return route
 
-    def warn_of_shared_keys(self, request: Request) -> None:
-        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
-        with contextlib.suppress(IndexError):
-            if name:
-                self.log.warning(self.warnings.pop(), name[:100])
+    def match(self, request: Request, routes: list[_Route], methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the first route for any of the methods and paths. One with a guard has precedence."""
+        request.paths = tuple(dict.fromkeys(paths))
+        split = [_segments(path) for path in request.paths]
+        guarded = _guarded_matches(routes, methods, split) if self.has_guards else ()
+        request.is_ambiguous = any(other.labeler.guards != guarded[0].labeler.guards
+                                   or other.labeler.pays != guarded[0].labeler.pays for other in guarded[1:])
+        matches = (r for r in routes if not methods.isdisjoint(r.methods) and any(map(r.matches, split)))
+        return guarded[0] if guarded else next(matches, None)
 
-    def is_inside(self, keys: list[str]) -> bool:
+    def match_with_key(self, request: Request, methods: set[str], paths: list[str]) -> _Route | None:
+        """Returns the route that covers a request only because it has an Idempotency-Key."""
+        routes = self.routes + self.updates
+        plain = [_without_suffix(path) for path in paths]
+        route = self.match(request, self.updates, methods, paths) or self.match(request, routes, methods, plain)
+        if route or current_operation() or request.header("Onced-Token"):  # The last two protect joined calls as a whole.
+            return route
+        request._is_joined = True
+        return self.match(request, routes, methods, _joined_calls(paths + plain))
+
+    def scope_of(self, route: _Route) -> str:
+        """Some clients reuse the key of a POST for a PUT or a DELETE, so those have their own scopes."""
+        if route not in self.updates:
+            return self.scope
+        return self.scope_prefix + "method:" + min(route.methods)
+
+    def is_inside(self, keys: list[str], scope: str) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
         outer = current_operation()
-        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == scope
                     and (outer.target["account"] is None) == (not self.account))
 
     def identify(self, request: Request) -> Any:
         """Returns the result of the account function, which can be awaitable."""
+        if request._is_joined:
+            raise OncedError("invalid_request", "nothing was started, because the path is ambiguous: it joins several "
+                             "calls with commas; send each call in its own request")
         if len(request.body) > self.max_request:
             raise _too_large(self.max_request)
         return self.account(request) if self.account else None
@@ -239,10 +259,10 @@ class _Middleware:
     def admit(self, request: Request) -> Any:
         """Calls the key, account, labels, and order functions, and returns the account. An optional key comes first,
         because a request without one needs no account."""
-        if self.key and self.optional:
+        if request._key_function and self.optional:
             self.find_key(request)
         account = self.find_account(request)
-        if self.key:
+        if request._key_function:
             name = self.check_account(account) if self.account else None
             if not self.optional:
                 self.find_key(request)
@@ -253,14 +273,19 @@ class _Middleware:
                 found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
             request.label_fields = labeler.fields(request, found)
             if labeler.pays:
-                with labeler.finding_order():
-                    order = self.call_with_body(labeler.order_function, request)
-                self._use_order(request, order)
+                self.find_order(request)
         return account
 
+    def find_order(self, request: Request) -> None:
+        labeler = request.route.labeler
+        with labeler.finding_order():
+            order = self.call_with_body(labeler.order_function, request)
+        self._use_order(request, order)
+
     def _use_order(self, request: Request, order: Any) -> None:
+        in_thread = self._looks_up_in_thread or self.mode == "observe"
         try:
-            request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+            request._order = _Order(request.route.labeler.pays, order, in_thread, self._run_lookup)
         except OncedError as error:
             if self.observes:  # There is nothing to replay.
                 raise
@@ -277,7 +302,7 @@ class _Middleware:
             labeler.check_gateway(request)
         if labeler and not self.key:
             keys = _values(request.headers, "idempotency-key")
-            if self.is_inside(keys):
+            if self.is_inside(keys, self.scope):
                 self.pass_inside(request)
             if self.account:
                 self.check_account(account)
@@ -295,7 +320,7 @@ class _Middleware:
 
     def call_with_body(self, function: Callable, request: Request) -> Any:
         """Calls a function that can read the body, and can be asynchronous."""
-        raise NotImplementedError
+        return _call_in_loop(lambda: function(request), CALL_TIMEOUT)
 
     @contextlib.contextmanager
     def finding_key(self, request: Request) -> Iterator[None]:
@@ -369,7 +394,9 @@ class _Middleware:
         request.passes_mark = bool(outer and outer.options.keys() & {"labels", "pays"} or _values(request.headers, "onced-token"))
         observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
         policy = replace(self.policy, order=request._order) if request._order else self.policy
-        return policy.operation(self.client, key, self.scope, account, {
+        if route in self.updates:  # The lookup and the steps describe the POST.
+            policy = replace(policy, lookup=None, steps=False)
+        return policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
@@ -439,19 +466,20 @@ class _Middleware:
     def end(self, operation: Operation, recorder: _Recorder, request: Request, _ending: tuple | None = None) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, stored, reason = _ending or self.ending(recorder, request)
-        status, headers = recorder.status, _end_to_end(recorder.headers)
-        operation.end(outcome, stored, reason)
+        if outcome == "not-executed" and operation.has_lookup and recorder.may_follow_effect():
+            operation.end(*operation.look_up())  # The client still gets the response of the handler.
+        else:
+            operation.end(outcome, stored, reason)
         operation.record_or_continue()
         if operation.stopped:
             reply = self.refuse(operation.stopped, request=request)
         elif operation.other:
             reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
-              or _misleads(status, outcome, operation.follows_another())):
+              or _misleads(recorder.status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
-            headers += _markers(False, operation.expires) + _passed_marks(request, status, recorder.headers)
-            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
+            return recorder.reply(request)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
         return reply

@@ -34,8 +34,8 @@ from ._orders import _Order, _check_pays
 from ._policy import _Policy, _check_options
 from ._polling import _Polling, _pollers
 from ._reloads import _Origin
-from ._transactions import (_close_django_connections, _name_of, _own_django_thread, _warn_of_transaction,
-                            _warn_of_transaction_async)
+from ._transactions import (_atomic_database, _atomic_database_async, _close_django_connections, _own_django_thread,
+                            _refuse_transaction)
 from ._workers import _in_thread
 
 if TYPE_CHECKING:
@@ -104,9 +104,11 @@ class _Registration(_Polling):
         self.policy = _Policy(options["timeout"], steps=True, on_unknown=options["on_unknown"] or client._on_unknown,
                               declined=options["declined"])
         self.warned, self.resumes = False, options["resumes"]
-        self.register(name, options["scope"], _Origin({}))
         if self.resumes is None and not client._in_memory and (variable := next(filter(os.getenv, _SERVERLESS), None)):
-            _shared(_warn_of_serverless, client, variable)
+            raise ValueError(f"{variable} is set, so this process may be frozen during a resume, and charge twice; pass "
+                             f"resumes=False to the operation {name!r} and run a worker that resumes it, or pass "
+                             "resumes=True if the process stays awake")
+        self.register(name, options["scope"], _Origin({}))
 
     def order_of(self, text: str) -> _Order | None:
         return _Order(self.pays, self.pays.order(json.loads(text)), in_thread=self.is_async) if self.pays else None
@@ -130,7 +132,7 @@ class _Registration(_Polling):
     def call(self, key: Any, value: Any, account: Any) -> Any:
         with _NotingError():
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, _atomic_database())
             with _shared(_Attempts).tracking(attempt):
                 if stored := self.take(attempt, self.wait):
                     return _replayed_call(stored)
@@ -143,7 +145,7 @@ class _Registration(_Polling):
             if not self.has_loop():
                 self.loop, self.loop_pid = _running_loop(), os.getpid()
             attempt = self.new_call(key, value, account)
-            _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
+            _refuse_transaction(self.name, await _atomic_database_async(patience=1))
             with _shared(_Attempts).tracking(attempt):
                 if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
                         None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
@@ -218,13 +220,6 @@ class _Registration(_Polling):
             if error.code not in ("stale_token", "operation_pending"):
                 self.client.log.warning("the operation %r cannot be resumed now: %s", self.name, error)
             return None
-
-
-def _warn_of_serverless(client: Client, variable: str) -> bool:
-    """Returns True, so that _shared calls it once in a process."""
-    client.log.warning("%s is set, so this process may be frozen during a resume; pass resumes=False to its operations and "
-                       "run a worker that resumes them, or pass resumes=True if it stays awake", variable)
-    return True
 
 
 def _named_options(given: dict[str, Any]) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from ._fingerprint import _base64url
 from ._hooks import _Watch
 from ._labels import _guards_in
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
-from ._results import _stored_result
+from ._results import _failure_of, _stored_result
 from ._signal import Signal
 from ._transport import _parse_time
 
@@ -51,6 +51,7 @@ class Operation:
     stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
     outlasts_timeout = False  # The lease is still renewed after the timeout.
     has_steps = False  # It has effects only in steps.
+    has_lookup = False
     declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
     would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
     _ahead: _Member | None = None  # the first try of its next call, if an event loop has already made that
@@ -220,7 +221,10 @@ class Operation:
 
     def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
-        self.end("executed", response)
+        if outcome := _failure_of(result):
+            self.end(outcome, reason=f"the function returned a response with status {result.status_code}")
+        else:
+            self.end("executed", response)
         self.record_or_continue()
         return self.replay(self.other) if self.other else result
 
