@@ -3684,8 +3684,10 @@ class Operation:
         key = self.redirect_key(digest) + f"{2 ** 53 - self.token:016d}"  # sorts the latest redirect first
         target = {"scope": "onced:gateway", "account": self.target["account"], "timeout": CALL_TIMEOUT}
         retention = min((self.options.get("retention") or 24 * 3600) + 3600, 400 * 24 * 3600)
+        of = hashlib.sha256(f"{self.target['scope'] or ''}\0{self.key}".encode())
+        labels = {"redirect_of": _base64url(of.digest())}  # An erasure of the key finds the redirect by this label.
         try:
-            reserved = self.client.reserve(key, retention=retention, on_lapse="retry", owner="onced", **target)
+            reserved = self.client.reserve(key, retention=retention, on_lapse="retry", owner="onced", labels=labels, **target)
             if not reserved["replayed"]:
                 self.client.complete(key, reserved["token"], self.response, **target)
         except OncedError as error:

@@ -3,12 +3,14 @@
 import base64
 import gzip
 import http.client
+import json
 import shutil
 import socket
 import subprocess
 import sys
 import tempfile
 import unittest
+import urllib.request
 import uuid
 import zlib
 from pathlib import Path
@@ -357,6 +359,15 @@ class Nginx(Service):
         for (body, headers), replayed in (form("one"), "false"), (form("two"), "true"):
             replies = [self.charge(body, path, **headers) for path in ("/charge", "/charge/")]
             self.assertEqual([(reply.status, reply.replayed) for reply in replies], [(308, replayed), (201, replayed)])
+
+    def test_erased_redirect(self):
+        self.assertEqual([self.charge({}, path).status for path in ("/charge", "/charge/", "/charge")], [308, 201, 308])
+        with urllib.request.urlopen(f"{node.url}/v1/keys?all_tenants=true&prefix={self.key}") as listed:
+            [record] = json.load(listed)["records"]
+        headers = {"Content-Type": "application/json", "Onced-Tenant": record["tenant"]}
+        page = {"key": self.key, "scope": record["scope"], "reason": "a test"}
+        urllib.request.urlopen(urllib.request.Request(f"{node.url}/v1/erase", json.dumps(page).encode(), headers)).close()
+        self.assertEqual(self.charge({}, "/charge").status, 409)
 
     def test_first_release(self):
         """The fingerprint is that of the first release, so that both releases replay each other's records."""
