@@ -1,11 +1,12 @@
 package client
 
 import (
-	"fmt"
 	"maps"
 	"net/http"
+	"path"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/onced/onced"
@@ -13,105 +14,139 @@ import (
 )
 
 // This file deals with adapters, which turn net/http middleware into that of another router. In net/http, a response is
-// complete when its handler returns, and silence means 200. Behind an adapter, silence can also be an error that the router
-// sends later, or a response that has gone around the middleware. So silence there proves nothing.
+// complete when its handler returns, and silence means 200. Behind an adapter, silence can also be an error that the
+// router sends later, or a response that has gone around the middleware. So silence there proves nothing.
+
+// The import paths by which routers are recognized. Importing them would make every service depend on them.
+const (
+	ginPackage        = "github.com/gin-gonic/gin"
+	ginAdapterPackage = "github.com/gwatts/gin-adapter"
+)
 
 // adapter is the way in which a router has added the middleware.
 type adapter int
 
 const (
 	noAdapter     adapter = iota
-	echoAdapter           // echo.WrapMiddleware, or a handwritten adapter for Echo or Fiber
-	fiberAdapter          // adaptor.HTTPMiddleware, which runs the handler after the middleware has returned
+	echoAdapter           // echo.WrapMiddleware, or any other call from Echo except echo.WrapHandler
 	ginAdapter            // github.com/gwatts/gin-adapter
-	ownGinAdapter         // any other adapter for Gin, which may run the handler although the middleware has responded
+	blindAdapter          // refused, because the middleware would miss the handler's response
+	ownGinAdapter         // refused, because Gin can run the handler although the middleware has responded
 )
 
-// findAdapter returns the adapter that is wrapping next at this moment. It looks at next, and then at the stack. The
-// ResponseWriter cannot tell, because an ordinary handler that is mounted in a router gets the same one.
-func findAdapter(next http.Handler) adapter {
-	var own uintptr
-	switch fmt.Sprintf("%T", next) {
-	case "*http.ServeMux":
-		return noAdapter
-	case "*adapter.connectHandler":
+func (a adapter) isRefused() bool { return a >= blindAdapter }
+
+// adapterOfWrap returns the adapter that is wrapping next at this moment.
+func adapterOfWrap(next http.Handler) adapter {
+	if packageOfType(next) == ginAdapterPackage {
 		return ginAdapter
-	case "http.HandlerFunc":
-		own = reflect.ValueOf(next).Pointer() + 1 // like a return address
 	}
-	for frame := range callers(own) {
-		// A closure of an inlined function loses the name of its package, but not its file.
-		has := func(name, file string) bool {
-			return strings.Contains(frame.Function, name) && strings.Contains(frame.File, file)
+	return findAdapter(true)
+}
+
+// adapterOfRequest returns the adapter through which a request has come. wrap is the result of adapterOfWrap, which
+// misses an adapter that wraps its handler at startup.
+func adapterOfRequest(wrap adapter, w http.ResponseWriter, next http.Handler) adapter {
+	_, isMux := next.(*http.ServeMux)
+	switch {
+	case isMux: // Its handlers cannot continue those of another router.
+		return noAdapter
+	case wrap == noAdapter:
+		return findAdapter(false)
+	case wrap == ginAdapter && packageOfType(findGinWriter(w)) != ginPackage:
+		return blindAdapter // WriteString goes around the middleware, and only Gin's own writer reveals that.
+	}
+	return wrap
+}
+
+// findAdapter returns the adapter of the nearest router on the stack. The ResponseWriter cannot tell, because an
+// ordinary handler that is mounted in a router gets the same one. wraps means that a handler is being wrapped.
+func findAdapter(wraps bool) adapter {
+	var mount runtime.Frame // may be the function with which a router mounts an ordinary handler
+	for frame := range callers {
+		pkg, name := splitName(frame.Function)
+		if slices.ContainsFunc(mountFunctions, func(f string) bool { return strings.Contains(frame.Function, f) }) {
+			mount = frame
+		}
+		found := noAdapter
+		switch pkg {
+		case "net/http":
+			if name == "(*ServeMux).ServeHTTP" {
+				return noAdapter
+			}
+		case ginAdapterPackage:
+			if name == "Wrap" {
+				return ginAdapter
+			}
+		case ginPackage:
+			if name == "(*Context).Next" {
+				found = ownGinAdapter
+			}
+		case "github.com/labstack/echo", "github.com/labstack/echo/v4", "github.com/labstack/echo/v5":
+			found = echoAdapter
+		case "github.com/gofiber/fiber/v2", "github.com/gofiber/fiber/v3", "github.com/valyala/fasthttp/fasthttpadaptor":
+			// adaptor.HTTPMiddleware wraps during each request. Route calls a function that adds routes at startup.
+			if wraps && !strings.HasSuffix(name, ").Route") {
+				return blindAdapter
+			}
+			return noAdapter
 		}
 		switch {
-		case has("HTTPMiddleware", "gofiber"):
-			return fiberAdapter
-		case has("", "labstack"), has("(*App).next", "gofiber"):
-			return echoAdapter
-		case has("gwatts/gin-adapter", ""):
-			return ginAdapter
-		case has("gin.(*Context).Next", ""):
-			return ownGinAdapter
-		case has(".ServeHTTP", ""), has("WrapF", "gin-gonic"): // ordinary code of net/http, even if a router is further out
+		case found == noAdapter:
+		case mount.File != "" && path.Dir(mount.File) == path.Dir(frame.File):
+			// The closure of an inlined function is named after the caller's package, so only its directory proves that
+			// it is the router's own.
 			return noAdapter
+		default:
+			return found
 		}
 	}
 	return noAdapter
 }
 
-// isGin reports whether a status is only noted until the body begins, as it is in Gin.
-func (a adapter) isGin() bool { return a >= ginAdapter }
+var mountFunctions = []string{".WrapH.", ".WrapF.", ".WrapHandler."}
 
-// stopGin keeps Gin from running the handler after the middleware has responded in its place. If it does not find Gin's
-// context, only a panic can do that. Like httputil.ReverseProxy, it spares tests that have no server.
+// splitName splits the name of a function into the import path of its package and the rest.
+func splitName(function string) (pkg, name string) {
+	parent, last := path.Split(function)
+	pkg, name, _ = strings.Cut(last, ".")
+	return function[:len(parent)+len(pkg)], name
+}
+
+// packageOfType returns the import path of the type that v points to, or "".
+func packageOfType(v any) string {
+	if t := reflect.TypeOf(v); t != nil && t.Kind() == reflect.Pointer {
+		return t.Elem().PkgPath()
+	}
+	return ""
+}
+
+// ginWriter is the part of gin.ResponseWriter that the middleware needs.
+type ginWriter interface{ Size() int }
+
+// findGinWriter returns the gin.ResponseWriter that w is or wraps, or nil.
+func findGinWriter(w http.ResponseWriter) ginWriter {
+	switch w := w.(type) {
+	case ginWriter:
+		return w
+	case interface{ Unwrap() http.ResponseWriter }:
+		return findGinWriter(w.Unwrap())
+	}
+	return nil
+}
+
+// stopGin keeps Gin from running the handler after the middleware has responded in its place. Gin goes on to the next
+// handler after middleware that recovers without Abort, so the goroutine of a server ends as well.
 func (o *operation) stopGin() {
-	if o.adapter == ownGinAdapter && !skipGinHandlers(reflect.ValueOf(o.w)) && isServed(o.r) {
-		o.warnOfAdapter()
-		_ = http.NewResponseController(o.w).Flush() // an error means that the client is gone
-		panic(http.ErrAbortHandler)
+	if o.adapter != ownGinAdapter {
+		return
 	}
-}
-
-// ginContext has the layout of the first fields of gin.Context. An adapter passes on only Gin's ResponseWriter, but that is
-// the first field, so it has the address of the context. This package does not import Gin, which all services would then need.
-type ginContext struct {
-	_        [10]uintptr // writermem, Request, Writer, and Params
-	handlers []func()
-	index    int8 // of the running handler
-}
-
-// skipGinHandlers leaves the context of w as its method Next would, without running a handler. It reports whether it has
-// done so. The context changes only if its running handler is the adapter. That check reads through ginContext, so a
-// version of Gin with another layout can crash the program. The tests in e2e/routers would show that.
-func skipGinHandlers(w reflect.Value) bool {
-	switch w.Kind() {
-	case reflect.Struct: // Other middleware has wrapped the writer.
-		return skipGinHandlers(w.FieldByName("ResponseWriter"))
-	case reflect.Interface, reflect.Pointer:
-		if w.Type().String() != "*gin.responseWriter" {
-			return skipGinHandlers(w.Elem())
-		}
-	default:
-		return false
+	o.warnOfAdapter()
+	_ = http.NewResponseController(o.w).Flush() // an error means that the client is gone
+	defer panic(http.ErrAbortHandler)           // http.TimeoutHandler notices only a panic.
+	if isServed(o.r) {
+		runtime.Goexit()
 	}
-	c := (*ginContext)(w.UnsafePointer())
-	if uint(c.index) >= uint(len(c.handlers)) || len(c.handlers) > 63 { // Gin's limit
-		return false
-	}
-	var nearest string // the innermost function on the stack that Gin has called
-	for frame := range callers(0) {
-		if strings.HasSuffix(frame.Function, "gin.(*Context).Next") {
-			break
-		}
-		nearest = frame.Function
-	}
-	running := runtime.FuncForPC(reflect.ValueOf(c.handlers[c.index]).Pointer()).Name()
-	if strings.TrimSuffix(running, "-fm") != nearest { // A method value has this suffix.
-		return false
-	}
-	c.index = int8(len(c.handlers))
-	return true
 }
 
 // isServed reports whether a request comes from a server of net/http.
@@ -120,15 +155,16 @@ func isServed(r *http.Request) bool { return r.Context().Value(http.ServerContex
 // warnOfAdapter logs once that the setup does not work, and returns the same as a problem.
 func (m *middleware) warnOfAdapter() *onced.Problem {
 	p := unavailable("the router's adapter hides the handler from onced's middleware; " +
-		"wrap the whole router, as in protect(router) or protect(adaptor.FiberApp(app))")
+		"wrap the whole router, as in protect(router) or protect(adaptor.FiberApp(app)), " +
+		"or mount a net/http handler with gin.WrapH or echo.WrapHandler")
 	m.adapterWarning.Do(func() { orDefaultLog(m.Logger).Error("client: " + p.Detail) })
 	return p
 }
 
-// checkHidden sets r.hidden after the handler has returned. w is the middleware's own ResponseWriter.
-func (r *recorder) checkHidden(w http.ResponseWriter) {
-	gin, ok := w.(interface{ Size() int })
-	bypassed := ok && r.adapter.isGin() && r.size == 0 && gin.Size() > 0
+// checkHidden sets r.hidden after the handler has returned. passed is how many bytes the middleware has written to w,
+// which is its own ResponseWriter.
+func (r *recorder) checkHidden(w http.ResponseWriter, passed int64) {
+	bypassed := r.adapter == ginAdapter && int64(findGinWriter(w).Size()) > passed
 	silent := r.adapter != noAdapter && r.status == 0
 	r.hidden = bypassed || silent
 }

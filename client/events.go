@@ -24,7 +24,7 @@ func (h *holder) WriteHeader(status int) {
 		h.o.w.WriteHeader(status)
 		return
 	}
-	if h.adapter.isGin() && status >= 400 { // AbortWithStatus goes around h, and would send the 200 that Gin has noted.
+	if h.adapter == ginAdapter && status >= 400 { // AbortWithStatus goes around h, and would send the 200 that Gin has noted.
 		h.o.w.WriteHeader(status)
 	}
 	begun := h.status != 0
@@ -71,6 +71,9 @@ func (h *holder) Flush() {
 		_ = http.NewResponseController(h.o.w).Flush() // an error means that the client is gone
 	}
 }
+
+// CloseNotify is for routers that still require it. Its channel never receives, because a handler runs to its end.
+func (h *holder) CloseNotify() <-chan bool { return nil }
 
 // endEvents records the outcome of an event stream. The client sees a clean end only if the stream is stored.
 func (o *operation) endEvents(r *recorder, canceled error) {

@@ -26,16 +26,16 @@ import (
 // kept in memory until it is stored. Only an event stream (text/event-stream) is sent as it is written. If it
 // cannot be stored as complete, the middleware breaks it off, and panics with http.ErrAbortHandler.
 //
-// After a panic, the outcome is unknown, even if middleware directly inside this one recovers, and its deferred function
-// responds with a status that would free the key. A status that is sent later, or for an error that a handler returns to a
-// router, looks like any other response. If such an error can follow the operation, respond with a 5xx, or set the header
-// Onced-Outcome to unknown.
+// After a panic, the outcome is unknown, even if middleware inside this one responds while the panic unwinds, with a
+// success or with a status that would free the key. A status that is sent later, or for an error that a handler returns
+// to a router, looks like any other response. If such an error can follow the operation, set Options.Lookup, respond
+// with a 5xx, or set the header Onced-Outcome to unknown.
 //
-// In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted in it. Their adapters for middleware can hide
-// the response. Behind one, the outcome is unknown if the handler writes nothing, for example because it returns an error.
-// Fiber's adaptor.HTTPMiddleware is refused with a 503. A handwritten adapter for Gin may lack its call of Abort, so the
-// middleware skips Gin's remaining handlers after a replay or a refusal. If other middleware hides Gin's ResponseWriter, it
-// panics with http.ErrAbortHandler instead.
+// In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted with echo.WrapHandler, gin.WrapH, or
+// adaptor.HTTPHandler. Their adapters for middleware can hide the response. Behind one for Echo, or behind
+// github.com/gwatts/gin-adapter, the outcome is unknown if the handler writes nothing, for example because it returns an
+// error. Other adapters for Gin and Fiber are refused with a 503, and so is gin-adapter if earlier middleware has
+// replaced Gin's ResponseWriter. After it has refused a handwritten adapter for Gin, the middleware aborts the request.
 //
 // The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route. Unless
 // options.Methods is set, they also show requests such as a PUT that have a key, but pass without protection.
@@ -59,10 +59,10 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 	}
 	return func(next http.Handler) http.Handler {
 		m.noteHandler(next)
-		adapter := findAdapter(next)
+		wrap := adapterOfWrap(next)
 		var first sync.Once // A service can add its routes after this call.
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			o := &operation{middleware: m, w: w, r: r, adapter: adapter}
+			o := &operation{middleware: m, w: w, r: r, adapter: wrap}
 			if !slices.Contains(m.Methods, strings.ToUpper(r.Method)) {
 				o.passOtherMethod(next)
 				return
@@ -73,6 +73,7 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 				m.passWithoutKey(w, r, next)
 				return
 			}
+			o.adapter = adapterOfRequest(wrap, w, next)
 			handle(o, next)
 		})
 	}
@@ -97,6 +98,7 @@ type middleware struct {
 // passOtherMethod runs the handler for a method that is not protected.
 func (o *operation) passOtherMethod(next http.Handler) {
 	if o.escapesGuard(o.r, next) {
+		o.adapter = adapterOfRequest(o.adapter, o.w, next)
 		o.reject(o.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", o.r.Method)))
 		o.stopGin()
 		return
@@ -202,7 +204,7 @@ func (o *operation) runOrRespond(next http.Handler) bool {
 		next.ServeHTTP(w, r)
 		return true
 	}
-	if o.adapter == fiberAdapter {
+	if o.adapter.isRefused() {
 		o.reject(o.warnOfAdapter())
 		return false
 	}
@@ -383,6 +385,9 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	request := o.r.WithContext(context.WithValue(ctx, operationKey{}, o))
 	request.Header = maps.Clone(o.r.Header)
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
+	if o.adapter == ginAdapter { // Gin's compression would omit its end, because Gin sees nothing written.
+		delete(request.Header, "Accept-Encoding")
+	}
 	request.Body = io.NopCloser(bytes.NewReader(body))
 	request.ContentLength = int64(len(body))
 	held := &holder{recorder: recorder{header: http.Header{}, adapter: o.adapter}, o: o}
@@ -408,10 +413,11 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	runInside(request.Context(), func(ctx context.Context) { next.ServeHTTP(held, request.WithContext(ctx)) })
 	o.returned.Store(true)
 	if held.streaming {
+		held.checkHidden(o.w, held.size)
 		o.endEvents(&held.recorder, context.Cause(ctx))
 		return
 	}
-	held.checkHidden(o.w)
+	held.checkHidden(o.w, 0)
 	o.finish(held)
 }
 

@@ -75,7 +75,7 @@ func (s *observer) observe(request *operation, next http.Handler) {
 	case err != nil:
 		s.tally.add(o.route, onced.ObservedRefused)
 	case isProtected(r, o.id) || observationOf(r, o.id) != nil: // The middleware is used twice.
-	case o.adapter == fiberAdapter:
+	case o.adapter.isRefused():
 		o.warnOfAdapter()
 		s.tally.add(o.route, onced.ObservedRefused)
 	case s.stalled.Load() && s.reserving.Load() >= maxStalled:

@@ -53,7 +53,8 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 		outcome = NotExecuted
 	}
 	frees := outcome == NotExecuted || r.status == http.StatusConflict || declines && o.hasGuard()
-	if r.interrupted || r.recovered && !reported && frees {
+	hidesPanic := r.recovered && !reported && (frees || r.status < http.StatusBadRequest)
+	if r.interrupted || hidesPanic {
 		outcome, reason = Unknown, fmt.Sprintf("the handler panicked, and the response had status %d", r.status)
 	}
 	if announced := r.sent.Get("Content-Length"); r.truncated(announced) {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"iter"
 	"maps"
 	"net/http"
 	"net/textproto"
@@ -30,7 +29,7 @@ type recorder struct {
 
 	mark string // set by finish, see protect.ReportedMark
 
-	recovered   bool // middleware that recovers from a panic has set the status
+	recovered   bool // the status was set during a panic, for example by middleware that recovers
 	interrupted bool // such middleware tried to, but the handler had already begun its response
 }
 
@@ -42,10 +41,12 @@ func (r *recorder) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic("client: invalid status " + strconv.Itoa(status))
 	}
-	if status >= 300 && panicking() {
-		r.recovered, r.interrupted = true, r.interrupted || r.status != 0 && !r.recovered
+	// A success counts too, because compressing middleware writes while a panic unwinds, and Gin then ignores the 500.
+	if (r.status == 0 || status >= 300) && panicking() {
+		begun := r.status != 0 && !r.recovered
+		r.recovered, r.interrupted = true, r.interrupted || begun
 	}
-	if r.adapter.isGin() && r.size == 0 && r.status < 400 && status >= 400 {
+	if r.adapter == ginAdapter && r.size == 0 && r.status < 400 && status >= 400 {
 		r.status = 0 // The failure replaces a status that Gin has only noted.
 	}
 	if r.status == 0 && status >= 200 {
@@ -56,7 +57,7 @@ func (r *recorder) WriteHeader(status int) {
 // panicking reports whether the caller runs in a function that was deferred, and that a panic has started. This
 // remains true after the function has called recover.
 func panicking() bool {
-	for frame := range callers(0) {
+	for frame := range callers {
 		if frame.Function == "runtime.gopanic" {
 			return true
 		}
@@ -64,15 +65,13 @@ func panicking() bool {
 	return false
 }
 
-// callers yields the frame of the address first, unless that is 0, and then the nearest frames of the stack.
-func callers(first uintptr) iter.Seq[runtime.Frame] {
-	stack := [65]uintptr{first}
-	frames := runtime.CallersFrames(stack[:1+runtime.Callers(2, stack[1:])])
-	return func(yield func(runtime.Frame) bool) {
-		for {
-			if frame, more := frames.Next(); !yield(frame) || !more {
-				return
-			}
+// callers yields the nearest frames of the stack.
+func callers(yield func(runtime.Frame) bool) {
+	var stack [64]uintptr
+	frames := runtime.CallersFrames(stack[:runtime.Callers(2, stack[:])])
+	for {
+		if frame, more := frames.Next(); !yield(frame) || !more {
+			return
 		}
 	}
 }

@@ -18,6 +18,9 @@ func TestRecoveredPanic(t *testing.T) {
 	}{
 		{"a status that frees the key", "", 429, "", 504, 409, 1},
 		{"a redirect", "", 307, "", 504, 409, 1},
+		{"a success", "", 200, "", 504, 409, 1},
+		{"a redirect to an error page", "", 303, "", 504, 409, 1},
+		{"a reported success", "", 200, "executed", 200, 200, 1},
 		{"a conflict", "", 409, "", 504, 409, 1},
 		{"a result", "", 402, "", 402, 402, 1},
 		{"a reported outcome", "", 429, "not-executed", 429, 429, 2},
@@ -44,4 +47,17 @@ func TestRecoveredPanic(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestWriterHasCloseNotify uses the writer as c.Stream does in Gin 1.12 and earlier.
+func TestWriterHasCloseNotify(t *testing.T) {
+	h := protect(newKeeper(), &charge{then: func(w http.ResponseWriter, _ *http.Request) {
+		select {
+		case <-w.(interface{ CloseNotify() <-chan bool }).CloseNotify():
+		default:
+			io.WriteString(w, "ch_1")
+		}
+	}})
+	expect(t, h, 200, "ch_1")
+	expect(t, h, 200, "ch_1")
 }

@@ -79,7 +79,7 @@ func (t *tap) response(canceled bool) *recorder {
 	if t.broken || canceled && (r.status == 0 || r.status >= http.StatusBadRequest || t.streamed || coding.IsEventStream(r.sent)) {
 		return nil
 	}
-	r.checkHidden(t.ResponseWriter)
+	r.checkHidden(t.ResponseWriter, r.size)
 	r.WriteHeader(http.StatusOK)
 	maps.DeleteFunc(r.sent, func(name string, values []string) bool { return slices.Equal(values, t.inherited[name]) })
 	return r

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/go-chi/chi/v5"
 	adaptor2 "github.com/gofiber/fiber/v2/middleware/adaptor"
 	"github.com/gofiber/fiber/v3/middleware/adaptor"
 
@@ -38,6 +39,7 @@ func adaptedOutcomes(name string) map[string]outcome {
 	if !strings.HasPrefix(name, "Echo") {
 		want["second status"] = outcome{500, unknown}
 		want["string"] = outcome{200, unknown} // These adapters lose the status.
+		want["half a string"] = outcome{200, unknown}
 		return want
 	}
 	want["declined"] = outcome{402, unknown}
@@ -124,22 +126,6 @@ func TestAdapters(t *testing.T) {
 	}
 }
 
-func TestAdapterThatKeepsGinsWriter(t *testing.T) {
-	want := maps.Clone(outcomes)
-	for then, o := range want {
-		want[then] = outcome{o.first, unknown}
-	}
-	testSetup(t, "Gin", func(s *shop) { s.serve(newGin(handwritten(s.protect, false), s.gin)) }, want, true)
-}
-
-func TestRefusalStopsGin(t *testing.T) {
-	s := newShop(t, "created", client.Options{})
-	adapted["Gin without Abort"](s)
-	if got := s.post(""); got.status != http.StatusBadRequest || s.charges.Load() != 0 {
-		t.Errorf("a request without a key got %v, and was charged %d times", got, s.charges.Load())
-	}
-}
-
 func TestHeaderReleasesKeyBehindAdapter(t *testing.T) {
 	s := newShop(t, "not executed", client.Options{})
 	adapted["Echo 5"](s)
@@ -160,6 +146,12 @@ func TestFiberMiddlewareIsRefused(t *testing.T) {
 		"Fiber 3": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPMiddleware(s.protect), s.fiber3)) },
 
 		"Fiber 3 with a condition": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPMiddleware(s.perRequest), s.fiber3)) },
+		"Fiber 3 in a chain": func(s *shop) {
+			s.serveFast(newFiber3(adaptor.HTTPMiddleware(chi.Chain(s.protect, trace).Handler), s.fiber3))
+		},
+		"Fiber 3 in net/http": func(s *shop) {
+			s.serve(adaptor.FiberApp(newFiber3(adaptor.HTTPMiddleware(s.protect), s.fiber3)))
+		},
 	} {
 		for _, c := range []struct {
 			name    string

@@ -98,6 +98,14 @@ func (s *shop) gin(c *gin.Context) {
 	case "string":
 		c.Status(http.StatusCreated)
 		c.Writer.WriteString("ch_1")
+	case "half a string":
+		c.Writer.WriteString("ch_")
+		c.Writer.Write([]byte("1"))
+	case "events":
+		c.Stream(func(io.Writer) bool {
+			c.SSEvent("charge", "ch_1")
+			return false
+		})
 	}
 }
 
@@ -211,12 +219,11 @@ var transparent = map[string]func(*shop){
 	},
 	"Echo 4 WrapHandler": func(s *shop) { s.serve(newEcho4(echo4.WrapHandler(s.protected()), echo4.WrapMiddleware(trace))) },
 	"Echo 5 WrapHandler": func(s *shop) { s.serve(newEcho5(echo.WrapHandler(s.protected()), echo.WrapMiddleware(trace))) },
-	"Echo 5 calls a handler": func(s *shop) {
-		h := s.protected()
-		s.serve(newEcho5(func(c *echo.Context) error {
-			h.ServeHTTP(c.Response(), c.Request())
-			return nil
-		}))
+	"look-alike names":   func(s *shop) { s.serve(recoverer(HTTPMiddleware(s))) },
+	"Fiber 3 Route": func(s *shop) {
+		app := fiber.New()
+		app.Route("/", func(r fiber.Router) { r.Post("/charge", adaptor.HTTPHandler(recoverer(s.protected()))) })
+		s.serveFast(app)
 	},
 	"Echo 5 as a function": func(s *shop) { s.serve(s.protect(http.HandlerFunc(newEcho5(s.echo5).ServeHTTP))) },
 	"Gin WrapH":            func(s *shop) { s.serve(newGin(adapter.Wrap(trace), gin.WrapH(s.protected()))) },
@@ -242,9 +249,20 @@ var transparent = map[string]func(*shop){
 	},
 	"Fiber 3 with a plain handler": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPHandler(s.protected()))) },
 
-	"recipe for Echo 4":  func(s *shop) { s.serve(routerRecipe(s.protect, newEcho4(s.echo4))) },
-	"recipe for Echo 5":  func(s *shop) { s.serve(routerRecipe(s.protect, newEcho5(s.echo5))) },
-	"recipe for Gin":     func(s *shop) { s.serve(routerRecipe(s.protect, newGin(s.gin))) },
+	"recipe for Echo 4": func(s *shop) { s.serve(routerRecipe(s.protect, newEcho4(s.echo4))) },
+	"recipe for Echo 5": func(s *shop) { s.serve(routerRecipe(s.protect, newEcho5(s.echo5))) },
+	"recipe for Gin":    func(s *shop) { s.serve(routerRecipe(s.protect, newGin(s.gin))) },
+	"recipe for Echo 4 with gzip": func(s *shop) {
+		s.serve(routerRecipe(s.protect, newEcho4(s.echo4, echoware4.Gzip())))
+	},
+	"recipe for Echo 5 with gzip": func(s *shop) {
+		s.serve(routerRecipe(s.protect, newEcho5(s.echo5, echoware.Gzip())))
+	},
+	"chi with compression inside": func(s *shop) {
+		r := newChi(trace, chiware.Compress(gzip.BestSpeed, "text/plain"))
+		r.Post("/charge", s.plain)
+		s.serve(s.protect(r))
+	},
 	"recipe for Fiber 2": func(s *shop) { s.serve(routerRecipe(s.protect, adaptor2.FiberApp(newFiber2(s.fiber2)))) },
 	"recipe for Fiber 3": func(s *shop) { s.serve(fiberRecipe(s.protect, newFiber3(s.fiber3))) },
 	"recipe for chi":     func(s *shop) { s.serve(chiRecipe(s.protect, newChi(), s.plain)) },
@@ -279,30 +297,11 @@ var adapted = map[string]func(*shop){
 		s.serve(newGin(wrap(s.protect(next)), s.gin))
 	},
 	"gin-adapter in a chain": func(s *shop) { s.serve(newGin(adapter.Wrap(chi.Chain(s.protect, chiware.NoCache).Handler), s.gin)) },
-	"Gin without Abort":      func(s *shop) { s.serve(newGin(handwritten(s.protect, true), s.gin)) },
+	"gin-adapter behind a tracer": func(s *shop) {
+		s.serve(newGin(adapter.Wrap(chi.Chain(trace, s.protect).Handler), s.gin))
+	},
+	"Echo 4 wrapped at startup": func(s *shop) { s.serve(newEcho4(s.echo4, WrapHandler(s.protect))) },
 }
-
-// handwritten returns an adapter for Gin that never calls Abort. It can also fail to pass on the ResponseWriter.
-func handwritten(m middleware, passesWriter bool) gin.HandlerFunc {
-	return func(c *gin.Context) {
-		m(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if passesWriter {
-				c.Writer = ginWriter{c.Writer, w}
-			}
-			c.Request = r
-			c.Next()
-		})).ServeHTTP(c.Writer, c.Request)
-	}
-}
-
-type ginWriter struct {
-	gin.ResponseWriter
-	w http.ResponseWriter
-}
-
-func (g ginWriter) Header() http.Header         { return g.w.Header() }
-func (g ginWriter) WriteHeader(status int)      { g.w.WriteHeader(status) }
-func (g ginWriter) Write(b []byte) (int, error) { return g.w.Write(b) }
 
 // recoverer is chi's, behind chi's logger. Without a logger, it would print each panic.
 var recoverer = chi.Chain(chiware.RequestLogger(quiet{}), chiware.Recoverer).Handler
