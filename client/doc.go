@@ -1,7 +1,7 @@
 // Package client makes the operations of a Go service happen once. It contains a client for a onced
 // cluster, and net/http middleware. For programs that call a protected service, it contains [Send].
 //
-// To protect the POST and PATCH requests of a handler, wrap it in [Middleware]:
+// To protect the POST and PATCH requests of a handler, and each PUT or DELETE with a key, wrap it in [Middleware]:
 //
 //	cluster, err := client.New(client.Config{}) // reads ONCED_NODES and ONCED_TOKEN
 //	if err != nil {

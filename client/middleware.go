@@ -37,14 +37,13 @@ import (
 // error. Other adapters for Gin and Fiber are refused with a 503, and so is gin-adapter if earlier middleware has
 // replaced Gin's ResponseWriter. After it has refused a handwritten adapter for Gin, the middleware aborts the request.
 //
-// The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route. Unless
-// options.Methods is set, they also show requests such as a PUT that have a key, but pass without protection.
+// The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route.
 //
 // If the handler forwards the request, for example with httputil.ReverseProxy, its http.Transport must have
 // DisableKeepAlives set. Otherwise, net/http repeats a request with an Idempotency-Key if a reused connection
 // breaks, and the operation can run twice.
 func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Handler {
-	m := &middleware{keeper: keeper, Options: options.withDefaults(), tally: tallyOf(keeper), choseMethods: options.Methods != nil}
+	m := &middleware{keeper: keeper, Options: options.withDefaults(), tally: tallyOf(keeper)}
 	var err error
 	if m.routes, err = newRouteTable(&m.Options); err == nil {
 		err = m.startLookups()
@@ -53,9 +52,9 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 		panic("client: Middleware: " + err.Error())
 	}
 	m.watchPatterns()
-	handle := (*operation).protect
-	if m.Mode == Observe {
-		handle = newObserver(m).observe
+	m.setHandle()
+	if options.Methods == nil {
+		m.keyed = m.forKeyedMethods()
 	}
 	return func(next http.Handler) http.Handler {
 		m.noteHandler(next)
@@ -64,17 +63,15 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			o := &operation{middleware: m, w: w, r: r, adapter: wrap}
 			if !slices.Contains(m.Methods, strings.ToUpper(r.Method)) {
-				o.passOtherMethod(next)
+				o.serveOtherMethod(next)
 				return
 			}
-			claim(r.Context())
 			first.Do(func() { m.findRoutes(r, next) })
 			if m.Optional && m.Key == nil && len(r.Header[onced.KeyHeader]) == 0 && !m.isGuarded(r, next) {
 				m.passWithoutKey(w, r, next)
 				return
 			}
-			o.adapter = adapterOfRequest(wrap, w, next)
-			handle(o, next)
+			o.serve(next)
 		})
 	}
 }
@@ -83,11 +80,14 @@ type middleware struct {
 	keeper onced.Keeper
 	Options
 	routes routeTable
+	handle func(*operation, http.Handler) // depends on the Mode
 
-	tally        *tally
-	patterns     []*guardPattern
-	choseMethods bool // Methods is not the default, so other methods pass on purpose
-	warnOfGet    sync.Once
+	keyed  *middleware // see forKeyedMethods; nil if Methods is set
+	yields bool        // this is such a middleware, see claim
+
+	tally     *tally
+	patterns  []*guardPattern
+	warnOfGet sync.Once
 
 	adapterWarning sync.Once
 
@@ -95,16 +95,33 @@ type middleware struct {
 	lookupScopes []string          // the scopes of the records that it is responsible for
 }
 
-// passOtherMethod runs the handler for a method that is not protected.
-func (o *operation) passOtherMethod(next http.Handler) {
-	if o.escapesGuard(o.r, next) {
+func (m *middleware) setHandle() {
+	m.handle = (*operation).protect
+	if m.Mode == Observe {
+		m.handle = newObserver(m).observe
+	}
+}
+
+// serve protects or observes a request.
+func (o *operation) serve(next http.Handler) {
+	o.adapter = adapterOfRequest(o.adapter, o.w, next)
+	o.handle(o, next)
+}
+
+// serveOtherMethod handles a request whose method is not in Methods.
+func (o *operation) serveOtherMethod(next http.Handler) {
+	switch {
+	case o.escapesGuard(o.r, next):
 		o.adapter = adapterOfRequest(o.adapter, o.w, next)
 		o.reject(o.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", o.r.Method)))
 		o.stopGin()
-		return
+	case o.keyed != nil && isKeyedMethod(o.r):
+		o.middleware = o.keyed
+		o.serve(next)
+	default:
+		o.checkGetRoute(o.r, next)
+		next.ServeHTTP(o.w, o.r)
 	}
-	o.checkGetRoute(o.r, next)
-	o.passAndCount(o.w, o.r, next)
 }
 
 // passWithoutKey runs the handler without protection.
@@ -138,6 +155,7 @@ type operation struct {
 	reservation *protect.Operation
 	cancel      context.CancelCauseFunc // ends the handler's context
 	returned    atomic.Bool             // the handler has returned, and only its response remains to be stored
+	claimed     atomic.Bool             // see claim
 	innerWaits  atomic.Bool             // a guard has advised the handler's last call of Once to wait
 	innerFailed atomic.Bool             // an inner call has returned an innerError
 	innerStatus atomic.Int64            // of the last error of an inner call, other than the refusal of a guard, or 0
@@ -181,6 +199,7 @@ func (o *operation) runOrRespond(next http.Handler) bool {
 		o.fail(err)
 		return false
 	}
+	claim(r.Context(), r.Header.Get(onced.KeyHeader))
 	if err = o.findSubject(next, body); err == nil {
 		err = o.checkOuterGuards()
 	}
@@ -385,7 +404,7 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	request := o.r.WithContext(context.WithValue(ctx, operationKey{}, o))
 	request.Header = maps.Clone(o.r.Header)
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
-	if o.adapter == ginAdapter { // Gin's compression would omit its end, because Gin sees nothing written.
+	if o.adapter == ginAdapter {                                 // Gin's compression would omit its end, because Gin sees nothing written.
 		delete(request.Header, "Accept-Encoding")
 	}
 	request.Body = io.NopCloser(bytes.NewReader(body))
@@ -407,6 +426,9 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 			defer o.sendUnknown(protect.Result{}, true)
 		}
 		e := o.steps.end(protect.Ending{Outcome: Unknown, Reason: reason})
+		if o.claimed.Load() {
+			e = protect.Ending{Outcome: NotExecuted}
+		}
 		o.notifyEnded(e)
 		o.recordOnly(e)
 	}()

@@ -173,7 +173,7 @@ func (o *Operation[In, Out]) newTask(key string, call onced.Call, once OnceOptio
 func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, input In) (_ Out, err error) {
 	defer func() { err = markInner(ctx, err) }()
 	defer hold(o.keeper, &o.active)()
-	claim(ctx)
+	claim(ctx, key)
 	var none Out
 	t, err := o.newCall(strings.Clone(account), strings.Clone(key), input) // as in Once
 	if err = cmp.Or(err, ctx.Err()); err != nil {

@@ -113,7 +113,7 @@ func RegisterLookupWithDeclines[T any](ctx context.Context, keeper onced.Keeper,
 // The end of ctx reaches fn, but does not interrupt the calls to the cluster. If a shutdown cancels ctx, pass
 // context.WithoutCancel(ctx), so that running operations can finish.
 func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(context.Context, Attempt) (T, error), options *OnceOptions[T]) (T, error) {
-	claim(ctx)
+	claim(ctx, key)
 	var none T
 	o := *cmp.Or(options, &OnceOptions[T]{})
 	// Fiber reuses the memory of a request's strings, and the result may be stored after the request has ended.

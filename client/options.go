@@ -51,8 +51,9 @@ type Options struct {
 	Scope func(*http.Request) string
 	// Mode is Protect or Observe. "" means Protect.
 	Mode Mode
-	// Methods are the HTTP methods that are protected, in upper case. nil means POST and PATCH, and a warning
-	// about other write requests that have a key.
+	// Methods are the HTTP methods that are protected, in upper case. nil means POST and PATCH, and also a PUT or DELETE
+	// that has an Idempotency-Key header. Its scope ends with "method:PUT" or "method:DELETE", and it does not use Key,
+	// Labels, Lookup, or Steps. If Pays or a guard of these Options would apply to it, it is refused.
 	Methods []string
 	// Optional passes requests without a key to the handler, without protection.
 	Optional bool

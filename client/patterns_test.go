@@ -19,15 +19,15 @@ import (
 	"github.com/onced/onced/client"
 )
 
-// inbox has the warnings and the unmatched requests that the nodes of a network have accepted.
+// inbox has the warnings and the counts that the nodes of a network have accepted.
 type inbox struct {
-	mu        sync.Mutex
-	warnings  []string
-	unmatched map[string]uint64
+	mu       sync.Mutex
+	warnings []string
+	counts   map[string]uint64
 }
 
 func newInbox(n *network) *inbox {
-	in, api := &inbox{unmatched: map[string]uint64{}}, n.handler
+	in, api := &inbox{counts: map[string]uint64{}}, n.handler
 	n.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var report onced.Report
 		if r.URL.Path != "/v1/reports" || json.NewDecoder(r.Body).Decode(&report) != nil {
@@ -39,8 +39,8 @@ func newInbox(n *network) *inbox {
 		for _, warning := range report.Warnings {
 			in.warnings = append(in.warnings, fmt.Sprintf("%s: %s", warning.Kind, warning.Subject))
 		}
-		for _, u := range report.Unmatched {
-			in.unmatched[u.Request] += u.Count
+		for _, c := range report.Observed {
+			in.counts[c.Route] += c.Count
 		}
 		w.WriteHeader(http.StatusNoContent)
 	})
@@ -54,7 +54,7 @@ func (in *inbox) want(t *testing.T, after time.Duration, want string) {
 	synctest.Wait()
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if got := fmt.Sprint(in.warnings, in.unmatched); got != want {
+	if got := fmt.Sprint(in.warnings, in.counts); got != want {
 		t.Errorf("got the reports %s, want %s", got, want)
 	}
 }
@@ -237,8 +237,8 @@ func TestOldNodeStillGetsCounts(t *testing.T) {
 		})
 		h := protect(cluster, respondingWith(201, ""), listing(payment, payPattern))
 		send(t, h, "POST /api/orders/7/pay", "a", 201)
-		send(t, h, "PUT /orders/7", "b", 201)
-		in.want(t, time.Minute, "[] map[PUT /orders/{id}:1]")
+		send(t, protect(cluster, respondingWith(201, ""), observing), "PUT /orders/7", "b", 201)
+		in.want(t, time.Minute, "[] map[PUT *:1]")
 	})
 }
 

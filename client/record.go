@@ -85,7 +85,11 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 func (o *operation) finish(h *holder) {
 	r := &h.recorder
 	e := o.steps.end(o.endingOf(r))
-	result, final := o.conclude(e)
+	recorded := e // The client gets the response for e, even if the record says something else.
+	if o.claimed.Load() {
+		e, recorded = protect.Ending{Outcome: Executed}, protect.Ending{Outcome: NotExecuted}
+	}
+	result, final := o.conclude(recorded)
 	switch stop := o.steps.stopped(); {
 	case result.Other != nil:
 		o.replay(*result.Other)

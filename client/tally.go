@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/reportname"
 	"github.com/onced/onced/internal/reports"
 )
 
@@ -22,14 +21,12 @@ const (
 type tally struct {
 	reporter onced.Reporter // nil = the counts are not reported
 	sending  sync.Mutex     // held during a report
-	names    reportname.Requests
 
-	mu        sync.Mutex
-	routes    map[string]map[onced.ObservedResult]uint64 // what is not reported yet
-	unmatched map[string]uint64                          // the same by request
-	warnings  map[onced.Warning]bool
-	timer     *time.Timer // nil until there is something to report
-	closed    bool
+	mu       sync.Mutex
+	routes   map[string]map[onced.ObservedResult]uint64 // what is not reported yet
+	warnings map[onced.Warning]bool
+	timer    *time.Timer // nil until there is something to report
+	closed   bool
 }
 
 // tallyOf returns the tally for a middleware. All that use the same Client share one.
@@ -47,7 +44,7 @@ func (t *tally) start() bool {
 		return false
 	}
 	if t.timer == nil {
-		t.routes, t.unmatched, t.warnings = map[string]map[onced.ObservedResult]uint64{}, map[string]uint64{}, map[onced.Warning]bool{}
+		t.routes, t.warnings = map[string]map[onced.ObservedResult]uint64{}, map[onced.Warning]bool{}
 		t.timer = time.AfterFunc(0, t.tick)
 	}
 	return true
@@ -67,21 +64,6 @@ func (t *tally) add(route string, result onced.ObservedResult) {
 		t.routes[route] = map[onced.ObservedResult]uint64{}
 	}
 	t.routes[route][result]++
-}
-
-// addUnmatched counts a request that has passed without protection. It returns the request's name, and whether that is new.
-func (t *tally) addUnmatched(method, path string) (name string, first bool) {
-	name, first = t.names.Name(method, path)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.start() {
-		if _, known := t.unmatched[name]; !known && len(t.unmatched) >= onced.MaxReportEntries-1 {
-			t.unmatched[reports.Other]++
-		} else {
-			t.unmatched[name]++
-		}
-	}
-	return name, first
 }
 
 // warn sends a warning at once, and repeats it until it is withdrawn.
@@ -143,18 +125,9 @@ func (t *tally) send(ctx context.Context) {
 // sendCounts announces the routes, and then reports the counts. It keeps those that no node has confirmed. The announcement
 // comes first because a node that hangs can process a report later, and would count it twice.
 func (t *tally) sendCounts(ctx context.Context) {
-	routes, counts, unmatched := t.unreported()
-	if len(routes)+len(unmatched) == 0 || t.reporter.Report(ctx, onced.Report{Observed: routes}) != nil {
+	routes, counts := t.unreported()
+	if len(routes) == 0 || t.reporter.Report(ctx, onced.Report{Observed: routes}) != nil {
 		return
-	}
-	if len(unmatched) > 0 && t.reporter.Report(ctx, onced.Report{Unmatched: unmatched}) == nil {
-		t.mu.Lock()
-		for _, u := range unmatched {
-			if t.unmatched[u.Request] -= u.Count; t.unmatched[u.Request] == 0 {
-				delete(t.unmatched, u.Request)
-			}
-		}
-		t.mu.Unlock()
 	}
 	for len(counts) > 0 {
 		part := counts[:min(len(counts), onced.MaxReportEntries)]
@@ -171,7 +144,7 @@ func (t *tally) sendCounts(ctx context.Context) {
 }
 
 // unreported returns an announcement of each route, and the counts that are not 0.
-func (t *tally) unreported() (routes, counts []onced.ObservedCount, unmatched []onced.UnmatchedCount) {
+func (t *tally) unreported() (routes, counts []onced.ObservedCount) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for route, results := range t.routes {
@@ -182,8 +155,5 @@ func (t *tally) unreported() (routes, counts []onced.ObservedCount, unmatched []
 			}
 		}
 	}
-	for request, count := range t.unmatched {
-		unmatched = append(unmatched, onced.UnmatchedCount{Request: request, Count: count})
-	}
-	return routes, counts, unmatched
+	return routes, counts
 }
