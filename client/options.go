@@ -102,6 +102,7 @@ type Options struct {
 
 	// Lookup returns the response of an operation whose outcome is unknown, or ErrNotFound, after which a retry runs the
 	// operation again. It is asked for a duplicate, in the background, and for each new key in the gap after a restore. It
+	// is also asked before a 401 or 429 without the header Onced-Outcome releases the key. It
 	// requires LookupName, and a Timeout by which the operation has either taken effect or never will. Only the provider's
 	// own idempotency key protects against a process that freezes for longer. The mode Observe ignores Lookup.
 	Lookup func(context.Context, Question) (*Response, error)

@@ -84,10 +84,15 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 // error, and finish keeps trying. It does so in this goroutine, because a graceful shutdown waits for it.
 func (o *operation) finish(h *holder) {
 	r := &h.recorder
+	_, reported := protect.ReportedOutcome(r.sent)
+	isRefusal := r.status == http.StatusUnauthorized || r.status == http.StatusTooManyRequests
 	e := o.steps.end(o.endingOf(r))
 	recorded := e // The client gets the response for e, even if the record says something else.
-	if o.claimed.Load() {
+	switch {
+	case o.claimed.Load():
 		e, recorded = protect.Ending{Outcome: Executed}, protect.Ending{Outcome: NotExecuted}
+	case isRefusal && !reported && e.Outcome == NotExecuted && o.answerer != nil:
+		recorded = o.lookUpRefusal(r.status)
 	}
 	result, final := o.conclude(recorded)
 	switch stop := o.steps.stopped(); {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-chi/chi/v5"
 	adaptor2 "github.com/gofiber/fiber/v2/middleware/adaptor"
@@ -123,6 +124,18 @@ func TestTransparentSetups(t *testing.T) {
 func TestAdapters(t *testing.T) {
 	for name, start := range adapted {
 		testSetup(t, name, start, adaptedOutcomes(name), true)
+	}
+}
+
+func TestErrorOfRouterIsLookedUp(t *testing.T) {
+	options := client.Options{Timeout: time.Minute, LookupName: "shop/charge", LookupContext: t.Context()}
+	options.Lookup = func(context.Context, client.Question) (*client.Response, error) {
+		return &client.Response{Status: http.StatusCreated}, nil
+	}
+	s := newShop(t, "limited", options)
+	transparent["recipe for Echo 5"](s)
+	if first, retry := s.post("k"), s.post("k"); first.status != 429 || retry.status != 201 || s.charges.Load() != 1 {
+		t.Errorf("got %v, %v, and %d charges", first, retry, s.charges.Load())
 	}
 }
 
