@@ -51,6 +51,9 @@ func isSafe(method string) bool {
 func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	route := o.routes.find(o.r, next)
 	o.listed = route.listed
+	if err := o.routes.checkJoined(o.r, route); err != nil {
+		return err
+	}
 	if err := o.findPayment(route, body); err != nil || route.Labels == nil {
 		return err
 	}

@@ -480,3 +480,25 @@ func TestLoginAsTheTenant(t *testing.T) {
 		}
 	}
 }
+
+func TestJoinedCallsCannotEscapeGuard(t *testing.T) {
+	handler := respondingWith(201, "")
+	labels := func(*http.Request) (client.Labels, error) { return client.Labels{"order": "7"}, nil }
+	h := protect(newKeeper(), handler, logging(io.Discard), func(o *client.Options) {
+		o.Routes = map[string]client.Route{
+			"POST /api/trpc/order.pay": {Labels: labels, OncePer: payment},
+			"POST /api/trpc/track":     {Labels: labels},
+		}
+	})
+	for _, h := range []http.Handler{h, http.StripPrefix("/api", h)} {
+		for _, calls := range []string{"order.pay,track", "track,order.pay?batch=1", "a%2Corder.pay,b/", "order.pay,order.pay"} {
+			send(t, h, "POST /api/trpc/"+calls, "a", 400, "invalid_request", "ambiguous")
+		}
+	}
+	expectRuns(t, handler, 0)
+	send(t, h, "POST /api/trpc/track,search", "a", 201)
+	send(t, h, "POST /api/trpc/order.pay", "b", 201)
+	for _, suffix := range []string{".json", ".xml"} {
+		send(t, h, "POST /api/trpc/order.pay"+suffix, "c", 409, "guard_already_done")
+	}
+}

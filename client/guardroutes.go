@@ -93,6 +93,25 @@ func (t routeTable) find(r *http.Request, next http.Handler) foundRoute {
 	return foundRoute{t.others, inner, own == whole, ""}
 }
 
+// checkJoined returns a problem if the last segment of an unlisted path joins several calls with commas, as tRPC does,
+// and one of them has a guard. That call would otherwise run without it.
+func (t routeTable) checkJoined(r *http.Request, route foundRoute) error {
+	parent, last := path.Split(strings.TrimRight(r.URL.Path, "/"))
+	if route.request == nil || route.listed != "" || !strings.Contains(last, ",") {
+		return nil
+	}
+	prefix := strings.TrimSuffix(mountedPath(r), r.URL.EscapedPath())
+	for call := range strings.SplitSeq(last, ",") {
+		single := r.WithContext(r.Context())
+		single.URL = &url.URL{Path: parent + call}
+		single.RequestURI = prefix + single.URL.EscapedPath()
+		if found := t.find(single, nil); found.listed != "" && found.isGuarded() {
+			return onced.Problemf(onced.CodeInvalidRequest, "the request is ambiguous, because it joins several calls; send each one alone")
+		}
+	}
+	return nil
+}
+
 // belowPattern returns the rest of a path after the pattern of a subtree, such as /api/*. chi mounts routers in this way.
 func belowPattern(escaped, pattern string) string {
 	if !strings.HasSuffix(pattern, "/*") {
