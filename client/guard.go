@@ -28,7 +28,13 @@ func (o *operation) hasGuard() bool { return o.subject.IsGuarded() || o.payment.
 func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
 	actsAsGet := r.Method == http.MethodHead && slices.Contains(m.Methods, http.MethodGet)
 	hasEffect := actsAsGet || !isSafe(r.Method)
-	return m.Mode != Observe && hasEffect && m.isGuarded(r, next)
+	switch {
+	case m.Mode == Observe || !hasEffect:
+		return false
+	case m.Mode == Emergency:
+		return m.routes.find(r, next).Pays.isSet()
+	}
+	return m.isGuarded(r, next)
 }
 
 // checkGetRoute warns once if the handler of a GET pattern has a guard, but runs unprotected. A middleware around a
@@ -51,7 +57,7 @@ func isSafe(method string) bool {
 func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	route := o.routes.find(o.r, next)
 	o.listed = route.listed
-	if err := o.routes.checkJoined(o.r, route); err != nil {
+	if err := o.routes.checkJoined(o.r, route, Route.isGuarded); err != nil {
 		return err
 	}
 	if err := o.findPayment(route, body); err != nil || route.Labels == nil {

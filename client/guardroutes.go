@@ -94,8 +94,8 @@ func (t routeTable) find(r *http.Request, next http.Handler) foundRoute {
 }
 
 // checkJoined returns a problem if the last segment of an unlisted path joins several calls with commas, as tRPC does,
-// and one of them has a guard. That call would otherwise run without it.
-func (t routeTable) checkJoined(r *http.Request, route foundRoute) error {
+// and needs reports true for the Route of one. That call would otherwise run without its guard.
+func (t routeTable) checkJoined(r *http.Request, route foundRoute, needs func(Route) bool) error {
 	parent, last := path.Split(strings.TrimRight(r.URL.Path, "/"))
 	if route.request == nil || route.listed != "" || !strings.Contains(last, ",") {
 		return nil
@@ -105,7 +105,7 @@ func (t routeTable) checkJoined(r *http.Request, route foundRoute) error {
 		single := r.WithContext(r.Context())
 		single.URL = &url.URL{Path: parent + call}
 		single.RequestURI = prefix + single.URL.EscapedPath()
-		if found := t.find(single, nil); found.listed != "" && found.isGuarded() {
+		if found := t.find(single, nil); found.listed != "" && needs(found.Route) {
 			return onced.Problemf(onced.CodeInvalidRequest, "the request is ambiguous, because it joins several calls; send each one alone")
 		}
 	}

@@ -92,9 +92,9 @@ func checkRecovery(lookup, steps bool, onLapse onced.OnLapse, timeout time.Durat
 // startLookups checks the options for lookups and steps, and starts the lookups in the background.
 func (m *middleware) startLookups() (err error) {
 	switch {
-	case m.Steps && m.Mode == Observe:
-		return errors.New("the mode Observe cannot run Steps; use Protect")
-	case m.Mode == Observe:
+	case m.Steps && m.Mode.observes():
+		return errors.New("the modes Observe and Emergency cannot run Steps; use Protect")
+	case m.Mode.observes():
 		return nil
 	case m.Lookup == nil && (m.LookupName != "" || m.LookupByAccount || m.LookupScopes != nil):
 		return errors.New("the options LookupName, LookupByAccount, and LookupScopes require Lookup")

@@ -97,7 +97,7 @@ type middleware struct {
 
 func (m *middleware) setHandle() {
 	m.handle = (*operation).protect
-	if m.Mode == Observe {
+	if m.Mode.observes() {
 		m.handle = newObserver(m).observe
 	}
 }
@@ -284,7 +284,7 @@ func (o *operation) newReservation(body []byte, next http.Handler) *protect.Oper
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
 			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag, Steps: o.Steps,
-			Subject: o.subject, ObserveGuards: o.Mode == Observe && o.hasGuard(),
+			Subject: o.subject, ObserveGuards: o.Mode.observes() && o.hasGuard(),
 		},
 	}
 	if o.payment.isSet() {

@@ -32,7 +32,7 @@ func (o *operation) replayWithoutOrder(body []byte) {
 	case rec.State != onced.StateCompleted:
 		o.fail(&onced.Problem{Code: onced.CodeOutcomeUnknown, Retry: onced.RetryStop, Detail: "This operation may have happened. Do not repeat it until it has been checked."})
 	case rec.OrderStatus == onced.OrderPaid: // Its response is a placeholder.
-		o.fail(onced.Problemf(onced.CodeGuardDone, "The order is already paid. Do not send this request again, even with a new key."))
+		o.fail(orderIsPaid())
 	default:
 		o.replay(rec)
 	}

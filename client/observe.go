@@ -23,7 +23,7 @@ const (
 	followWait      = time.Second            // of one reserve of such a duplicate
 )
 
-// observer is the state of a middleware in the mode Observe.
+// observer is the state of a middleware in the mode Observe or Emergency.
 type observer struct {
 	*middleware
 	requests  *running
@@ -63,6 +63,12 @@ type observationKey struct{}
 // observe runs the handler as if there were no middleware, and records the operation if the key is unused.
 func (s *observer) observe(request *operation, next http.Handler) {
 	w, r := request.w, request.r
+	status, err := request.checkOrder(next)
+	if err != nil {
+		request.reject(cmp.Or(request.findTenant(), err)) // A stranger must not learn whether an order is paid.
+		request.stopGin()
+		return
+	}
 	o := &observation{
 		operation: request, observer: s, route: cmp.Or(routeOf(r, next), strings.ToUpper(r.Method)+" *"),
 		counted: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
@@ -88,7 +94,11 @@ func (s *observer) observe(request *operation, next http.Handler) {
 		o.asked, o.r = o.id, inner.Clone(detached) // The handler can change its request.
 		o.reservation = o.newReservation(body, next)
 		o.reservation.LeaseEnds = nil
-		o.reservation.ObserveOrder(r.Context())
+		if status == "" {
+			o.reservation.ObserveOrder(r.Context())
+		} else {
+			o.reservation.Request.Pays.Answer.Status = status
+		}
 		o.run(w, inner, next)
 		return
 	}

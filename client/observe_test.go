@@ -39,7 +39,7 @@ func TestMistypedOptions(t *testing.T) {
 			t.Errorf("the method %q: got %s, want %s", method, got, want)
 		}
 	}
-	if got := refusal(func(o *client.Options) { o.Mode = "obsrve" }); !strings.Contains(got, `expected "protect" or "observe"`) {
+	if got := refusal(func(o *client.Options) { o.Mode = "obsrve" }); !strings.Contains(got, `expected "protect", "observe", or "emergency"`) {
 		t.Errorf("got %s for a mistyped mode", got)
 	}
 }

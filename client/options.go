@@ -30,7 +30,13 @@ const (
 	// Observe passes every request to the handler, even if the cluster is down. It records the first request with each
 	// key, and reports to the cluster what Protect would have done.
 	Observe Mode = "observe"
+	// Emergency keeps selling while the cluster has no majority. It is like Observe, but a request with Pays runs only
+	// if the lookup of its order returns onced.OrderUnpaid or OrderFailed.
+	Emergency Mode = "emergency"
 )
+
+// observes reports whether requests run without a reservation.
+func (m Mode) observes() bool { return m == Observe || m == Emergency }
 
 // Options configures Middleware. Only Account is required.
 type Options struct {
@@ -49,7 +55,7 @@ type Options struct {
 	// environments share a cluster, each one needs its own scope. Otherwise, a request can get the response that
 	// another service has stored for the same key, and does not run.
 	Scope func(*http.Request) string
-	// Mode is Protect or Observe. "" means Protect.
+	// Mode is Protect, Observe, or Emergency. "" means Protect.
 	Mode Mode
 	// Methods are the HTTP methods that are protected, in upper case. nil means POST and PATCH, and also a PUT or DELETE
 	// that has an Idempotency-Key header. Its scope ends with "method:PUT" or "method:DELETE", and it does not use Key,
@@ -104,7 +110,7 @@ type Options struct {
 	// operation again. It is asked for a duplicate, in the background, and for each new key in the gap after a restore. It
 	// is also asked before a 401 or 429 without the header Onced-Outcome releases the key. It
 	// requires LookupName, and a Timeout by which the operation has either taken effect or never will. Only the provider's
-	// own idempotency key protects against a process that freezes for longer. The mode Observe ignores Lookup.
+	// own idempotency key protects against a process that freezes for longer. Observe and Emergency ignore Lookup.
 	Lookup func(context.Context, Question) (*Response, error)
 	// LookupName is a name that all instances of this service share and that nothing else in the cluster uses, such as
 	// "shop/charge". A process can create only one Middleware for each name and scope.
@@ -161,8 +167,8 @@ func (o Options) withDefaults() Options {
 			panic("client: Options.Methods: " + err.Error())
 		}
 	}
-	if o.Mode != "" && o.Mode != Protect && o.Mode != Observe {
-		panic(fmt.Sprintf("client: Options.Mode is %.80q; expected %q or %q", o.Mode, Protect, Observe))
+	if o.Mode != "" && o.Mode != Protect && !o.Mode.observes() {
+		panic(fmt.Sprintf("client: Options.Mode is %.80q; expected %q, %q, or %q", o.Mode, Protect, Observe, Emergency))
 	}
 	if o.OmitResponse && len(o.KeepHeaders) > 0 {
 		panic("client: Options.KeepHeaders has no effect with OmitResponse, which stores no headers; remove one of them")

@@ -102,25 +102,29 @@ func (p Payment) subject() *onced.Subject {
 
 // addTo makes an operation pay the order.
 func (p Payment) addTo(o *protect.Operation) {
-	pays := p.request()
-	o.Request.Pays, o.Log = pays, orDefaultLog(o.Log)
-	o.LookUpOrder = func(ctx context.Context) (onced.OrderStatus, error) {
-		status, err := p.Lookup(ctx, slices.Clone(pays.Order))
-		if err == nil && !slices.Contains([]onced.OrderStatus{onced.OrderPaid, onced.OrderUnpaid, onced.OrderFailed, onced.OrderPending}, status) {
-			err = fmt.Errorf("the lookup returned %.40q; expected paid, unpaid, failed, or pending", status)
-		}
-		return status, err
+	o.Request.Pays, o.Log = p.request(), orDefaultLog(o.Log)
+	p.Order = o.Request.Pays.Order // The caller can change its own slice.
+	o.LookUpOrder = p.lookUp
+}
+
+// lookUp calls Lookup, and checks its result.
+func (p Payment) lookUp(ctx context.Context) (onced.OrderStatus, error) {
+	status, err := p.Lookup(ctx, slices.Clone(p.Order))
+	known := []onced.OrderStatus{onced.OrderPaid, onced.OrderUnpaid, onced.OrderFailed, onced.OrderPending}
+	if err == nil && !slices.Contains(known, status) {
+		err = fmt.Errorf("the lookup returned %.40q; expected paid, unpaid, failed, or pending", status)
 	}
+	return status, err
 }
 
 var errPaysTwice = errors.New("both the gateway and the middleware have pays for this request; remove it from one of them")
 
 // findPayment determines the order that the request pays, if its route has Pays.
 func (o *operation) findPayment(route foundRoute, body []byte) error {
-	if !route.Pays.isSet() {
+	if !route.Pays.isSet() || o.payment.isSet() { // In an emergency, checkOrder has already found it.
 		return nil
 	}
-	if o.Mode != Observe && slices.Contains(o.r.Header[wire.PaysHeader], cmp.Or(route.Pays.Name, onced.DefaultPaymentName)) {
+	if !o.Mode.observes() && slices.Contains(o.r.Header[wire.PaysHeader], cmp.Or(route.Pays.Name, onced.DefaultPaymentName)) {
 		p := o.guardFailed(errPaysTwice)
 		p.Detail = errPaysTwice.Error()
 		return p
@@ -137,7 +141,7 @@ func (o *operation) findPayment(route foundRoute, body []byte) error {
 	}
 	o.payment = route.Pays.of(order)
 	o.noOrder = o.payment.validate(o.Timeout)
-	if o.Mode == Observe || isProtected(o.r, o.id) { // There is nothing to replay.
+	if o.Mode.observes() || isProtected(o.r, o.id) { // There is nothing to replay.
 		return o.noOrder
 	}
 	return nil
