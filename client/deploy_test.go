@@ -157,16 +157,21 @@ func TestCallsWithoutResumes(t *testing.T) {
 	}
 }
 
-func TestServerlessWarning(t *testing.T) {
+func TestServerlessRequiresChoice(t *testing.T) {
 	t.Setenv("AWS_LAMBDA_FUNCTION_NAME", "shop")
-	client.ForgetWarnings()
 	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
-		for i, want := range []bool{false, true, false} {
-			log := &journal{}
-			register(t, c, ignoringInput[int](nil), client.OperationOptions[int, string]{Scope: fmt.Sprint(i), NoResumes: i == 0, Logger: log.logger()})
-			if text := log.String(); want != (strings.Contains(text, "NoResumes") && strings.Contains(text, "AWS_LAMBDA_FUNCTION_NAME")) {
-				t.Errorf("registration %d has logged %q", i, text)
-			}
+		for i, test := range []struct {
+			resumes, noResumes bool
+			want               []string
+		}{
+			{false, false, []string{"AWS_LAMBDA_FUNCTION_NAME", "set NoResumes", "set Resumes"}},
+			{true, true, []string{"remove one of them"}},
+			{true, false, []string{"<nil>"}},
+			{false, true, []string{"<nil>"}},
+		} {
+			options := client.OperationOptions[int, string]{Timeout: time.Minute, Resumes: test.resumes, NoResumes: test.noResumes}
+			_, err := client.RegisterOperation(t.Context(), c, fmt.Sprint("shop/", i), ignoringInput[int](nil), options)
+			wantText(t, fmt.Sprint(err), test.want...)
 		}
 	})
 }

@@ -8,7 +8,6 @@ const (
 
 // ForgetWarnings lets the process repeat the warnings that it logs only once.
 func ForgetWarnings() {
-	warnedOfServerless.Store(false)
 	warnedSteps.Lock()
 	defer warnedSteps.Unlock()
 	clear(warnedSteps.names)

@@ -35,6 +35,9 @@ type OperationOptions[In, Out any] struct {
 	// NoResumes keeps this process from resuming calls in the background. A retry still continues its own call. Set it in
 	// a script, and on a platform that freezes the process between requests. Another process must then take the resumes.
 	NoResumes bool
+	// Resumes declares that this process stays awake between requests. It resumes calls anyway, but on a serverless
+	// platform such as Lambda or Cloud Run, RegisterOperation fails unless Resumes or NoResumes is set.
+	Resumes bool
 
 	Scope                string
 	Retention, Tombstone time.Duration

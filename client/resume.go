@@ -2,10 +2,10 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -20,12 +20,17 @@ const (
 // serverlessVariables reveal the platforms that may run a process only during its requests.
 var serverlessVariables = []string{"AWS_LAMBDA_FUNCTION_NAME", "VERCEL", "NETLIFY", "K_SERVICE", "FUNCTION_TARGET", "FUNCTIONS_WORKER_RUNTIME"}
 
-var warnedOfServerless atomic.Bool
-
 // startResumes takes the name of the operation, and resumes its calls until ctx ends or the Client is closed.
 func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
 	lookups, ok := o.keeper.(onced.Lookups)
+	platform := slices.IndexFunc(serverlessVariables, func(name string) bool { return os.Getenv(name) != "" })
 	switch {
+	case o.options.Resumes && o.options.NoResumes:
+		return errors.New("the options have both Resumes and NoResumes; remove one of them")
+	case platform >= 0 && !o.options.Resumes && !o.options.NoResumes:
+		return fmt.Errorf("this platform (%s) can freeze a process in the middle of a resume, which can then charge twice; "+
+			"set NoResumes and also register the operation in a process that stays awake, "+
+			"or set Resumes if this process stays awake", serverlessVariables[platform])
 	case !ok:
 		return fmt.Errorf("a named operation requires a keeper that implements onced.Lookups, such as *client.Client, but got %T", o.keeper)
 	case ctx.Err() != nil:
@@ -44,9 +49,6 @@ func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
 	}
 	if o.options.NoResumes || manual.Add(o.keeper, manual.Operation{Name: p.name, Scope: p.scope, Lifetime: ctx, Resume: o.resume}) {
 		p.firstPause = -1
-	} else if i := slices.IndexFunc(serverlessVariables, func(name string) bool { return os.Getenv(name) != "" }); i >= 0 && !warnedOfServerless.Swap(true) {
-		p.log.Warn("client: this platform can freeze a process in the middle of a resume; set OperationOptions.NoResumes, "+
-			"and also register the operation in a process that stays awake", "variable", serverlessVariables[i])
 	}
 	p.start(ctx, o.keeper)
 	return nil
