@@ -3,10 +3,8 @@ package client
 import (
 	"maps"
 	"net/http"
-	"path"
 	"reflect"
 	"runtime"
-	"slices"
 	"strings"
 
 	"github.com/onced/onced"
@@ -62,55 +60,55 @@ func adapterOfRequest(wrap adapter, w http.ResponseWriter, next http.Handler) ad
 // findAdapter returns the adapter of the nearest router on the stack. The ResponseWriter cannot tell, because an
 // ordinary handler that is mounted in a router gets the same one. wraps means that a handler is being wrapped.
 func findAdapter(wraps bool) adapter {
-	var mount runtime.Frame // may be the function with which a router mounts an ordinary handler
-	for frame := range callers {
-		pkg, name := splitName(frame.Function)
-		if slices.ContainsFunc(mountFunctions, func(f string) bool { return strings.Contains(frame.Function, f) }) {
-			mount = frame
+	var mountDir string // of a function that is named like those with which routers mount an ordinary handler
+	for c := range callers {
+		if mountsHandler(c.name) {
+			mountDir = c.dir
 		}
 		found := noAdapter
-		switch pkg {
+		switch c.pkg {
 		case "net/http":
-			if name == "(*ServeMux).ServeHTTP" {
+			if c.name == "(*ServeMux).ServeHTTP" {
 				return noAdapter
 			}
 		case ginAdapterPackage:
-			if name == "Wrap" {
+			if c.name == "Wrap" {
 				return ginAdapter
 			}
 		case ginPackage:
-			if name == "(*Context).Next" {
+			if c.name == "(*Context).Next" {
 				found = ownGinAdapter
 			}
 		case "github.com/labstack/echo", "github.com/labstack/echo/v4", "github.com/labstack/echo/v5":
 			found = echoAdapter
 		case "github.com/gofiber/fiber/v2", "github.com/gofiber/fiber/v3", "github.com/valyala/fasthttp/fasthttpadaptor":
 			// adaptor.HTTPMiddleware wraps during each request. Route calls a function that adds routes at startup.
-			if wraps && !strings.HasSuffix(name, ").Route") {
+			if wraps && !strings.HasSuffix(c.name, ").Route") {
 				return blindAdapter
 			}
 			return noAdapter
 		}
-		switch {
-		case found == noAdapter:
-		case mount.File != "" && path.Dir(mount.File) == path.Dir(frame.File):
-			// The closure of an inlined function is named after the caller's package, so only its directory proves that
-			// it is the router's own.
-			return noAdapter
-		default:
-			return found
+		if found == noAdapter {
+			continue
 		}
+		// The closure of an inlined function is named after the caller's package, so only its directory proves that it
+		// is the router's own.
+		if mountDir == c.dir {
+			return noAdapter
+		}
+		return found
 	}
 	return noAdapter
 }
 
-var mountFunctions = []string{".WrapH.", ".WrapF.", ".WrapHandler."}
-
-// splitName splits the name of a function into the import path of its package and the rest.
-func splitName(function string) (pkg, name string) {
-	parent, last := path.Split(function)
-	pkg, name, _ = strings.Cut(last, ".")
-	return function[:len(parent)+len(pkg)], name
+// mountsHandler reports whether a function is a closure of WrapH, WrapF, or WrapHandler.
+func mountsHandler(name string) bool {
+	for part := range strings.SplitSeq(name, ".") {
+		if part == "WrapH" || part == "WrapF" || part == "WrapHandler" {
+			return true
+		}
+	}
+	return false
 }
 
 // packageOfType returns the import path of the type that v points to, or "".

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/http"
 	"net/textproto"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,28 +50,6 @@ func (r *recorder) WriteHeader(status int) {
 	}
 	if r.status == 0 && status >= 200 {
 		r.status, r.sent = status, r.header.Clone()
-	}
-}
-
-// panicking reports whether the caller runs in a function that was deferred, and that a panic has started. This
-// remains true after the function has called recover.
-func panicking() bool {
-	for frame := range callers {
-		if frame.Function == "runtime.gopanic" {
-			return true
-		}
-	}
-	return false
-}
-
-// callers yields the nearest frames of the stack.
-func callers(yield func(runtime.Frame) bool) {
-	var stack [64]uintptr
-	frames := runtime.CallersFrames(stack[:runtime.Callers(2, stack[:])])
-	for {
-		if frame, more := frames.Next(); !yield(frame) || !more {
-			return
-		}
 	}
 }
 
