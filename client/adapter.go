@@ -81,7 +81,9 @@ func findAdapter(wraps bool) adapter {
 			}
 		case "github.com/labstack/echo", "github.com/labstack/echo/v4", "github.com/labstack/echo/v5":
 			found = echoAdapter
-		case "github.com/gofiber/fiber/v2", "github.com/gofiber/fiber/v3", "github.com/valyala/fasthttp/fasthttpadaptor":
+		case "github.com/gofiber/fiber/v2", "github.com/gofiber/fiber/v2/middleware/adaptor",
+			"github.com/gofiber/fiber/v3", "github.com/gofiber/fiber/v3/middleware/adaptor",
+			"github.com/valyala/fasthttp/fasthttpadaptor":
 			// adaptor.HTTPMiddleware wraps during each request. Route calls a function that adds routes at startup.
 			if wraps && !strings.HasSuffix(c.name, ").Route") {
 				return blindAdapter

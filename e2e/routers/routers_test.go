@@ -158,6 +158,7 @@ func TestFiberMiddlewareIsRefused(t *testing.T) {
 		"Fiber 2": func(s *shop) { s.serveFast(newFiber2(adaptor2.HTTPMiddleware(s.protect), s.fiber2)) },
 		"Fiber 3": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPMiddleware(s.protect), s.fiber3)) },
 
+		"Fiber 2 with a condition": func(s *shop) { s.serveFast(newFiber2(adaptor2.HTTPMiddleware(s.perRequest), s.fiber2)) },
 		"Fiber 3 with a condition": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPMiddleware(s.perRequest), s.fiber3)) },
 		"Fiber 3 in a chain": func(s *shop) {
 			s.serveFast(newFiber3(adaptor.HTTPMiddleware(chi.Chain(s.protect, trace).Handler), s.fiber3))
