@@ -26,25 +26,24 @@ import (
 // kept in memory until it is stored. Only an event stream (text/event-stream) is sent as it is written. If it
 // cannot be stored as complete, the middleware breaks it off, and panics with http.ErrAbortHandler.
 //
-// After a panic, the outcome is unknown, even if middleware directly inside this one recovers, and its deferred function
-// responds with a status that would free the key. A status that is sent later, or for an error that a handler returns to a
-// router, looks like any other response. If such an error can follow the operation, respond with a 5xx, or set the header
-// Onced-Outcome to unknown.
+// After a panic, the outcome is unknown, even if middleware inside this one responds while the panic unwinds, with a
+// success or with a status that would free the key. A status that is sent later, or for an error that a handler returns
+// to a router, looks like any other response. If such an error can follow the operation, set Options.Lookup, respond
+// with a 5xx, or set the header Onced-Outcome to unknown.
 //
-// In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted in it. Their adapters for middleware can hide
-// the response. Behind one, the outcome is unknown if the handler writes nothing, for example because it returns an error.
-// Fiber's adaptor.HTTPMiddleware is refused with a 503. A handwritten adapter for Gin may lack its call of Abort, so the
-// middleware skips Gin's remaining handlers after a replay or a refusal. If other middleware hides Gin's ResponseWriter, it
-// panics with http.ErrAbortHandler instead.
+// In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted with echo.WrapHandler, gin.WrapH, or
+// adaptor.HTTPHandler. Their adapters for middleware can hide the response. Behind one for Echo, or behind
+// github.com/gwatts/gin-adapter, the outcome is unknown if the handler writes nothing, for example because it returns an
+// error. Other adapters for Gin and Fiber are refused with a 503, and so is gin-adapter if earlier middleware has
+// replaced Gin's ResponseWriter. After it has refused a handwritten adapter for Gin, the middleware aborts the request.
 //
-// The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route. Unless
-// options.Methods is set, they also show requests such as a PUT that have a key, but pass without protection.
+// The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route.
 //
 // If the handler forwards the request, for example with httputil.ReverseProxy, its http.Transport must have
 // DisableKeepAlives set. Otherwise, net/http repeats a request with an Idempotency-Key if a reused connection
 // breaks, and the operation can run twice.
 func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Handler {
-	m := &middleware{keeper: keeper, Options: options.withDefaults(), tally: tallyOf(keeper), choseMethods: options.Methods != nil}
+	m := &middleware{keeper: keeper, Options: options.withDefaults(), tally: tallyOf(keeper)}
 	var err error
 	if m.routes, err = newRouteTable(&m.Options); err == nil {
 		err = m.startLookups()
@@ -53,27 +52,26 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 		panic("client: Middleware: " + err.Error())
 	}
 	m.watchPatterns()
-	handle := (*operation).protect
-	if m.Mode == Observe {
-		handle = newObserver(m).observe
+	m.setHandle()
+	if options.Methods == nil {
+		m.keyed = m.forKeyedMethods()
 	}
 	return func(next http.Handler) http.Handler {
 		m.noteHandler(next)
-		adapter := findAdapter(next)
+		wrap := adapterOfWrap(next)
 		var first sync.Once // A service can add its routes after this call.
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			o := &operation{middleware: m, w: w, r: r, adapter: adapter}
+			o := &operation{middleware: m, w: w, r: r, adapter: wrap}
 			if !slices.Contains(m.Methods, strings.ToUpper(r.Method)) {
-				o.passOtherMethod(next)
+				o.serveOtherMethod(next)
 				return
 			}
-			claim(r.Context())
 			first.Do(func() { m.findRoutes(r, next) })
 			if m.Optional && m.Key == nil && len(r.Header[onced.KeyHeader]) == 0 && !m.isGuarded(r, next) {
 				m.passWithoutKey(w, r, next)
 				return
 			}
-			handle(o, next)
+			o.serve(next)
 		})
 	}
 }
@@ -82,11 +80,14 @@ type middleware struct {
 	keeper onced.Keeper
 	Options
 	routes routeTable
+	handle func(*operation, http.Handler) // depends on the Mode
 
-	tally        *tally
-	patterns     []*guardPattern
-	choseMethods bool // Methods is not the default, so other methods pass on purpose
-	warnOfGet    sync.Once
+	keyed  *middleware // see forKeyedMethods; nil if Methods is set
+	yields bool        // this is such a middleware, see claim
+
+	tally     *tally
+	patterns  []*guardPattern
+	warnOfGet sync.Once
 
 	adapterWarning sync.Once
 
@@ -94,15 +95,33 @@ type middleware struct {
 	lookupScopes []string          // the scopes of the records that it is responsible for
 }
 
-// passOtherMethod runs the handler for a method that is not protected.
-func (o *operation) passOtherMethod(next http.Handler) {
-	if o.escapesGuard(o.r, next) {
+func (m *middleware) setHandle() {
+	m.handle = (*operation).protect
+	if m.Mode.observes() {
+		m.handle = newObserver(m).observe
+	}
+}
+
+// serve protects or observes a request.
+func (o *operation) serve(next http.Handler) {
+	o.adapter = adapterOfRequest(o.adapter, o.w, next)
+	o.handle(o, next)
+}
+
+// serveOtherMethod handles a request whose method is not in Methods.
+func (o *operation) serveOtherMethod(next http.Handler) {
+	switch {
+	case o.escapesGuard(o.r, next):
+		o.adapter = adapterOfRequest(o.adapter, o.w, next)
 		o.reject(o.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", o.r.Method)))
 		o.stopGin()
-		return
+	case o.keyed != nil && isKeyedMethod(o.r):
+		o.middleware = o.keyed
+		o.serve(next)
+	default:
+		o.checkGetRoute(o.r, next)
+		next.ServeHTTP(o.w, o.r)
 	}
-	o.checkGetRoute(o.r, next)
-	o.passAndCount(o.w, o.r, next)
 }
 
 // passWithoutKey runs the handler without protection.
@@ -136,6 +155,7 @@ type operation struct {
 	reservation *protect.Operation
 	cancel      context.CancelCauseFunc // ends the handler's context
 	returned    atomic.Bool             // the handler has returned, and only its response remains to be stored
+	claimed     atomic.Bool             // see claim
 	innerWaits  atomic.Bool             // a guard has advised the handler's last call of Once to wait
 	innerFailed atomic.Bool             // an inner call has returned an innerError
 	innerStatus atomic.Int64            // of the last error of an inner call, other than the refusal of a guard, or 0
@@ -179,6 +199,7 @@ func (o *operation) runOrRespond(next http.Handler) bool {
 		o.fail(err)
 		return false
 	}
+	claim(r.Context(), r.Header.Get(onced.KeyHeader))
 	if err = o.findSubject(next, body); err == nil {
 		err = o.checkOuterGuards()
 	}
@@ -202,7 +223,7 @@ func (o *operation) runOrRespond(next http.Handler) bool {
 		next.ServeHTTP(w, r)
 		return true
 	}
-	if o.adapter == fiberAdapter {
+	if o.adapter.isRefused() {
 		o.reject(o.warnOfAdapter())
 		return false
 	}
@@ -263,7 +284,7 @@ func (o *operation) newReservation(body []byte, next http.Handler) *protect.Oper
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
 			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag, Steps: o.Steps,
-			Subject: o.subject, ObserveGuards: o.Mode == Observe && o.hasGuard(),
+			Subject: o.subject, ObserveGuards: o.Mode.observes() && o.hasGuard(),
 		},
 	}
 	if o.payment.isSet() {
@@ -383,6 +404,9 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	request := o.r.WithContext(context.WithValue(ctx, operationKey{}, o))
 	request.Header = maps.Clone(o.r.Header)
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
+	if o.adapter == ginAdapter {                                 // Gin's compression would omit its end, because Gin sees nothing written.
+		delete(request.Header, "Accept-Encoding")
+	}
 	request.Body = io.NopCloser(bytes.NewReader(body))
 	request.ContentLength = int64(len(body))
 	held := &holder{recorder: recorder{header: http.Header{}, adapter: o.adapter}, o: o}
@@ -402,16 +426,20 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 			defer o.sendUnknown(protect.Result{}, true)
 		}
 		e := o.steps.end(protect.Ending{Outcome: Unknown, Reason: reason})
+		if o.claimed.Load() {
+			e = protect.Ending{Outcome: NotExecuted}
+		}
 		o.notifyEnded(e)
 		o.recordOnly(e)
 	}()
 	runInside(request.Context(), func(ctx context.Context) { next.ServeHTTP(held, request.WithContext(ctx)) })
 	o.returned.Store(true)
 	if held.streaming {
+		held.checkHidden(o.w, held.size)
 		o.endEvents(&held.recorder, context.Cause(ctx))
 		return
 	}
-	held.checkHidden(o.w)
+	held.checkHidden(o.w, 0)
 	o.finish(held)
 }
 

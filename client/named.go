@@ -35,6 +35,9 @@ type OperationOptions[In, Out any] struct {
 	// NoResumes keeps this process from resuming calls in the background. A retry still continues its own call. Set it in
 	// a script, and on a platform that freezes the process between requests. Another process must then take the resumes.
 	NoResumes bool
+	// Resumes declares that this process stays awake between requests. It resumes calls anyway, but on a serverless
+	// platform such as Lambda or Cloud Run, RegisterOperation fails unless Resumes or NoResumes is set.
+	Resumes bool
 
 	Scope                string
 	Retention, Tombstone time.Duration
@@ -173,7 +176,7 @@ func (o *Operation[In, Out]) newTask(key string, call onced.Call, once OnceOptio
 func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, input In) (_ Out, err error) {
 	defer func() { err = markInner(ctx, err) }()
 	defer hold(o.keeper, &o.active)()
-	claim(ctx)
+	claim(ctx, key)
 	var none Out
 	t, err := o.newCall(strings.Clone(account), strings.Clone(key), input) // as in Once
 	if err = cmp.Or(err, ctx.Err()); err != nil {

@@ -53,7 +53,8 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 		outcome = NotExecuted
 	}
 	frees := outcome == NotExecuted || r.status == http.StatusConflict || declines && o.hasGuard()
-	if r.interrupted || r.recovered && !reported && frees {
+	hidesPanic := r.recovered && !reported && (frees || r.status < http.StatusBadRequest)
+	if r.interrupted || hidesPanic {
 		outcome, reason = Unknown, fmt.Sprintf("the handler panicked, and the response had status %d", r.status)
 	}
 	if announced := r.sent.Get("Content-Length"); r.truncated(announced) {
@@ -83,8 +84,17 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 // error, and finish keeps trying. It does so in this goroutine, because a graceful shutdown waits for it.
 func (o *operation) finish(h *holder) {
 	r := &h.recorder
+	_, reported := protect.ReportedOutcome(r.sent)
+	isRefusal := r.status == http.StatusUnauthorized || r.status == http.StatusTooManyRequests
 	e := o.steps.end(o.endingOf(r))
-	result, final := o.conclude(e)
+	recorded := e // The client gets the response for e, even if the record says something else.
+	switch {
+	case o.claimed.Load():
+		e, recorded = protect.Ending{Outcome: Executed}, protect.Ending{Outcome: NotExecuted}
+	case isRefusal && !reported && e.Outcome == NotExecuted && o.answerer != nil:
+		recorded = o.lookUpRefusal(r.status)
+	}
+	result, final := o.conclude(recorded)
 	switch stop := o.steps.stopped(); {
 	case result.Other != nil:
 		o.replay(*result.Other)

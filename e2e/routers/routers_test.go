@@ -9,7 +9,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/go-chi/chi/v5"
 	adaptor2 "github.com/gofiber/fiber/v2/middleware/adaptor"
 	"github.com/gofiber/fiber/v3/middleware/adaptor"
 
@@ -38,6 +40,7 @@ func adaptedOutcomes(name string) map[string]outcome {
 	if !strings.HasPrefix(name, "Echo") {
 		want["second status"] = outcome{500, unknown}
 		want["string"] = outcome{200, unknown} // These adapters lose the status.
+		want["half a string"] = outcome{200, unknown}
 		return want
 	}
 	want["declined"] = outcome{402, unknown}
@@ -124,19 +127,15 @@ func TestAdapters(t *testing.T) {
 	}
 }
 
-func TestAdapterThatKeepsGinsWriter(t *testing.T) {
-	want := maps.Clone(outcomes)
-	for then, o := range want {
-		want[then] = outcome{o.first, unknown}
+func TestErrorOfRouterIsLookedUp(t *testing.T) {
+	options := client.Options{Timeout: time.Minute, LookupName: "shop/charge", LookupContext: t.Context()}
+	options.Lookup = func(context.Context, client.Question) (*client.Response, error) {
+		return &client.Response{Status: http.StatusCreated}, nil
 	}
-	testSetup(t, "Gin", func(s *shop) { s.serve(newGin(handwritten(s.protect, false), s.gin)) }, want, true)
-}
-
-func TestRefusalStopsGin(t *testing.T) {
-	s := newShop(t, "created", client.Options{})
-	adapted["Gin without Abort"](s)
-	if got := s.post(""); got.status != http.StatusBadRequest || s.charges.Load() != 0 {
-		t.Errorf("a request without a key got %v, and was charged %d times", got, s.charges.Load())
+	s := newShop(t, "limited", options)
+	transparent["recipe for Echo 5"](s)
+	if first, retry := s.post("k"), s.post("k"); first.status != 429 || retry.status != 201 || s.charges.Load() != 1 {
+		t.Errorf("got %v, %v, and %d charges", first, retry, s.charges.Load())
 	}
 }
 
@@ -159,7 +158,14 @@ func TestFiberMiddlewareIsRefused(t *testing.T) {
 		"Fiber 2": func(s *shop) { s.serveFast(newFiber2(adaptor2.HTTPMiddleware(s.protect), s.fiber2)) },
 		"Fiber 3": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPMiddleware(s.protect), s.fiber3)) },
 
+		"Fiber 2 with a condition": func(s *shop) { s.serveFast(newFiber2(adaptor2.HTTPMiddleware(s.perRequest), s.fiber2)) },
 		"Fiber 3 with a condition": func(s *shop) { s.serveFast(newFiber3(adaptor.HTTPMiddleware(s.perRequest), s.fiber3)) },
+		"Fiber 3 in a chain": func(s *shop) {
+			s.serveFast(newFiber3(adaptor.HTTPMiddleware(chi.Chain(s.protect, trace).Handler), s.fiber3))
+		},
+		"Fiber 3 in net/http": func(s *shop) {
+			s.serve(adaptor.FiberApp(newFiber3(adaptor.HTTPMiddleware(s.protect), s.fiber3)))
+		},
 	} {
 		for _, c := range []struct {
 			name    string
