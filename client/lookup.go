@@ -122,17 +122,12 @@ func (m *middleware) startLookups() (err error) {
 	return poll(cmp.Or(m.LookupContext, context.Background()), m.keeper, m.answerer, m.LookupName, m.lookupScopes)
 }
 
-// lookupTime returns the time limit that the cluster would give a lookup.
-func (m *middleware) lookupTime() time.Duration {
-	return min(max(m.Timeout, time.Second), 10*time.Second)
-}
-
 // lookUpRefusal returns the ending of a handler that has responded with 401 or 429. A provider can have sent that status
 // after the effect. "Not found" counts at once, because the handler has responded.
 func (o *operation) lookUpRefusal(status int) protect.Ending {
 	q := onced.Question{ID: o.id, Attempt: o.attempt, Account: o.account, Request: o.reservation.Request.Request}
 	find := func(ctx context.Context) (*onced.Response, error) { return o.answerer.Find(ctx, q) }
-	found, err := timelimit.Call(context.WithoutCancel(o.r.Context()), o.lookupTime(), find)
+	found, err := timelimit.Call(context.WithoutCancel(o.r.Context()), protect.LookupTime(o.Timeout), find)
 	switch {
 	case err == nil:
 		return protect.Ending{Outcome: Executed, Response: found, ByLookup: true}

@@ -3,7 +3,9 @@ package gateway
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net/http"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
@@ -33,10 +35,13 @@ func (o *operation) doubt(r *response, h http.Header) bool {
 // and returns true. Otherwise, it updates r. The handler has responded, so "not found" counts at once.
 func (o *operation) confirm(r *response) (responded bool) {
 	attempt := onced.Record{Token: o.token, Attempt: o.attempt}
-	found, err := o.query().Send(context.WithoutCancel(o.req.Context()), attempt, o.hadLabels)
+	ctx, q := context.WithoutCancel(o.req.Context()), o.query()
+	found, err := q.Send(ctx, attempt, o.hadLabels)
 	rejectedAlike := lookup.StatusOf(err) == r.meaning
 	loginExpired := rejectedAlike && r.meaning == http.StatusUnauthorized
 	switch {
+	case found != nil && o.g.settler().MayFindOther(ctx, q):
+		o.probe = ProbeAmbiguous
 	case found != nil:
 		o.probe = ProbeFound
 		o.log.Info("gateway: the lookup found that the operation happened despite its status", "status", r.meaning)
@@ -51,6 +56,16 @@ func (o *operation) confirm(r *response) (responded bool) {
 		o.logUnknown(r.reason + ": " + err.Error())
 	}
 	return false
+}
+
+// spreadRetries delays the retry of an unconfirmed rejection for a moment. Throttled clients return together, and their lookups
+// would use up the rate limit before any of them can run.
+func (o *operation) spreadRetries(rec onced.Record) {
+	if rec.UnknownReason == stored.UnconfirmedRejection {
+		ctx, cancel := o.admission().WaitContext(rand.N(time.Second))
+		defer cancel()
+		<-ctx.Done()
+	}
 }
 
 var errNotStored = errors.New("the response is not stored")

@@ -2,6 +2,8 @@ package gateway
 
 import (
 	"fmt"
+	"log/slog"
+	"sync"
 	"testing"
 	"time"
 )
@@ -56,5 +58,51 @@ func TestLongRateLimit(t *testing.T) {
 		time.Sleep(time.Hour)
 		s.pay("0", throttled...).want(409, "outcome_unknown", `"retry":"same_key"`)
 		s.pay("0").want(201)
+	})
+}
+
+func TestRejectionOfAnotherAccountsKey(t *testing.T) {
+	for name, lookupStatus := range map[string]string{"at once": "", "after a throttled lookup": "429"} {
+		t.Run(name, func(t *testing.T) {
+			runTill(t, Config{Routes: []Route{with(plainRoute, addLookup)}}, func(s *till) {
+				s.pay("k").want(201)
+				s.pay("k", "X-Account", "bob", "Status", "429", "Lookup-Status", lookupStatus) // The lookup ignores this header.
+				s.pay("k", "X-Account", "bob").want(409, "outcome_unknown", `"retry":"stop"`)
+				s.config.Routes[0].ProbeByAccount = true
+				s.restart()
+				s.pay("k", "X-Account", "bob").want(200)
+			})
+		})
+	}
+}
+
+// TestLookupsLeaveRoomInRateLimit has a limiter that also counts the lookups, and clients that all return when its window begins.
+func TestLookupsLeaveRoomInRateLimit(t *testing.T) {
+	const keys, limit, window = 12, 4, 3 * time.Second
+	runTill(t, Config{Routes: []Route{with(plainRoute, addLookup)}}, func(s *till) {
+		s.stop() // The new gateway also has lookups in the background.
+		used := map[int64]int{}
+		s.admits = func() bool {
+			n := time.Now().UnixNano() / int64(window)
+			used[n]++
+			return used[n] <= limit
+		}
+		var err error
+		if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.Dial, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		var clients sync.WaitGroup
+		for i := range keys {
+			clients.Go(func() {
+				for s.pay(fmt.Sprint(i)).Code >= 400 && time.Since(start) < time.Hour {
+					time.Sleep(window - time.Duration(time.Now().UnixNano())%window)
+				}
+			})
+		}
+		clients.Wait()
+		if took := time.Since(start); took > 2*keys/limit*window+2*window || s.runs != keys {
+			t.Errorf("%d operations took %s, want %d at two requests each", s.runs, took, keys)
+		}
 	})
 }

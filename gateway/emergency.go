@@ -7,12 +7,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/timelimit"
-)
-
-// The limits for the lookup of an order, which equal those of the cluster's question (spec §3.13).
-const (
-	minOrderLookup = time.Second
-	maxOrderLookup = 10 * time.Second
+	"github.com/onced/onced/protect"
 )
 
 // mayPay reports whether a payment on a route with mode: emergency may run. Otherwise, it has responded. It needs no cluster,
@@ -34,7 +29,7 @@ func (g *Gateway) mayPay(w http.ResponseWriter, r *http.Request, cfg *activeConf
 
 // checkOrder returns an error unless the lookup says that the order can be paid.
 func (o *operation) checkOrder() error {
-	limit := min(max(o.policy.Timeout, minOrderLookup), maxOrderLookup)
+	limit := protect.LookupTime(o.policy.Timeout)
 	answer, err := timelimit.Call(o.req.Context(), limit, o.order.Send)
 	switch {
 	case err != nil:

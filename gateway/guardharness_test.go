@@ -37,6 +37,7 @@ type till struct {
 	lookupFails bool
 	outcomes    []Outcome
 	order       http.HandlerFunc // responds to the lookup of pays; nil means that any charge has paid every order
+	admits      func() bool      // is a rate limiter in front of everything; nil means none
 	last        http.Header      // of the last operation
 }
 
@@ -99,6 +100,11 @@ func (s *till) locked(f func()) {
 func (s *till) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Reads") != "no" {
 		io.Copy(io.Discard, r.Body)
+	}
+	admitted := true
+	if s.locked(func() { admitted = s.admits == nil || s.admits() }); !admitted {
+		w.WriteHeader(http.StatusTooManyRequests)
+		return
 	}
 	charge := [2]string{r.Header.Get("Authorization"), r.Header.Get(onced.KeyHeader)}
 	if strings.HasSuffix(r.URL.Path, "/payment") {

@@ -49,6 +49,7 @@ func (o *operation) lookUp(refusal error, wait time.Duration) (r admission.Resul
 		}
 		return admission.Result{Err: adviseWithLookup(refusal, o.policy, rec, onced.InstantOf(time.Now()))}
 	}
+	o.spreadRetries(rec)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+wait+q.MaxDuration())
 	defer cancel()
 	lockErr := o.g.settler().Settle(ctx, q, rec, lookup.Options{Wait: wait}, func(f lookup.Finding) {

@@ -17,6 +17,11 @@ func GrantedLate(granted onced.ReserveResult, sent time.Time, lease time.Duratio
 	return granted.Repeated && time.Since(sent) > lease/2
 }
 
+// LookupTime returns the time limit of a lookup for an operation with this timeout. It equals that of the cluster's questions.
+func LookupTime(timeout time.Duration) time.Duration {
+	return min(max(timeout, time.Second), 10*time.Second)
+}
+
 // AttemptWindow describes how long an attempt with an unknown outcome may still be running.
 type AttemptWindow struct {
 	Timeout time.Duration // after which the holder gives up on the attempt

@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/pace"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Deps are the dependencies of a Resolver. All are required.
@@ -72,6 +73,8 @@ const (
 	searchInterval     = 10 * time.Second
 	// senderFirst is how long the gateway that reported an unknown outcome has to settle it before the others try.
 	senderFirst = 30 * time.Second
+	// retriesFirst is how long a rejected operation is left to its retries, with which lookups would share a rate limit.
+	retriesFirst = time.Minute
 
 	// The pause after a failed lookup is half of the time since the outcome became unknown, within these limits.
 	MinPause = time.Second
@@ -288,6 +291,8 @@ func (r *Resolver) resolve(ctx context.Context, u *unknownOperation) (next time.
 		return again()
 	case rec.State != onced.StateUnknown:
 		return time.Time{}
+	case rec.UnknownReason == stored.UnconfirmedRejection && age < retriesFirst:
+		return u.since.Add(retriesFirst)
 	}
 	q := r.QueryFor(rec, u.request)
 	if age > senderFirst && len(r.deps.Settings().ProbeHeaders) > 0 { // the client's credentials can have expired

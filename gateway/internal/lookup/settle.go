@@ -3,6 +3,7 @@ package lookup
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/onced/onced"
@@ -102,6 +103,8 @@ func (s Settler) findOutcome(ctx context.Context, q *Query, rec onced.Record, no
 	case response != nil && !protect.OwnsFound(rec, q.Settings.SharesLookup(q.Match.Policy)):
 		s.leaveToOperator(ctx, q, rec)
 		return nil, Ambiguous
+	case response != nil && rec.UnknownReason == stored.UnconfirmedRejection && s.MayFindOther(ctx, q):
+		return nil, Ambiguous
 	case response != nil:
 		log.Info("gateway: the lookup found that the operation happened", "status", response.Status)
 		return response, Found
@@ -123,6 +126,24 @@ func FoundEnding(p *routes.Policy, response *onced.Response) protect.Ending {
 // AwaitsOperator reports whether a lookup for an unknown record would only be ambiguous again.
 func (q *Query) AwaitsOperator(rec onced.Record) bool {
 	return rec.UnknownReason == stored.AmbiguousAtGateway && !protect.OwnsFound(rec, q.Settings.SharesLookup(q.Match.Policy))
+}
+
+// MayFindOther reports whether the lookup may have found the operation of another account that has the same key, and logs that.
+// It matters after a rejection, because most rejected requests have had no effect of their own.
+func (s Settler) MayFindOther(ctx context.Context, q *Query) bool {
+	if !q.Settings.SharesLookup(q.Match.Policy) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
+	defer cancel()
+	page, err := s.Internal.List(ctx, onced.ListRequest{AllTenants: true, Scope: &q.ID.Scope, Prefix: string(q.ID.Key), Exact: true, Limit: 2})
+	isOther := func(rec onced.Record) bool { return rec.Tenant != q.ID.Tenant }
+	if err == nil && page.NextCursor == "" && !slices.ContainsFunc(page.Records, isOther) {
+		return false
+	}
+	q.Log.Warn("gateway: the lookup found a rejected key, perhaps for another account; settle the key, or set lookup_by_account if the lookup tells accounts apart",
+		logattr.ConsoleLink(s.Console, q.ID))
+	return true
 }
 
 // leaveToOperator gives stored.AmbiguousAtGateway to a record whose holder failed before it had asked the service.
