@@ -160,8 +160,9 @@ func (c *keysErase) reportUncertain(a *cli.App, found onced.EraseResult) error {
 	if len(found.Uncertain) == 0 {
 		return nil
 	}
-	fmt.Fprintf(a.Stderr, "warning: skipping %s with a similar name, which can belong to another customer; "+
-		"check with onced keys list --tenant before you run a command below\n", english.Plural(len(found.Uncertain), "tenant", ""))
+	fmt.Fprintf(a.Stderr, "note: skipping %s with a similar name. Such a tenant is another customer's, unless it comes from a JWT "+
+		"whose issuer the cluster does not know. Run its command only if its keys show that it is this account's:\n",
+		english.Plural(len(found.Uncertain), "tenant", ""))
 	what := "--everything"
 	if c.Label != "" {
 		what = "--label=" + cli.ShellQuote(c.Label)
