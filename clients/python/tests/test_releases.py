@@ -1,7 +1,6 @@
 """A 401 or a 429 releases a key only if it cannot follow an effect, as far as the middleware can find out."""
 
 import asyncio
-import functools
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -132,62 +131,16 @@ class FrameworkWithoutHooks(Service):
         lookup.assert_not_called()
 
 
-def responding(status):
-    def decorate(function):
-        def wrapper(*args, **kwargs):
-            try:
-                return function(*args, **kwargs)
-            except LookupError:
-                return "", status
-        return wrapper
-    return decorate
-
-
-def passing(function):
-    return lambda: function()
-
-
 class DecoratorWithoutWraps(Service):
-    def test_flask(self):
-        def keeping_name(function):
-            return functools.wraps(function)(lambda: function())
+    def test_function_in_a_closure_keeps_its_identity(self):
+        prices = {}
 
-        for outer in lambda view: view, passing, keeping_name:
-            view = outer(responding(429)(lambda: self.charge(LookupError())))
-            self.assertEqual(self.twice(self.flask(view)), (504, 409, 1))
+        def priced(function):
+            prices[function] = 500
+            return lambda *_: function(prices.get(function, 0))
 
-    def test_fastapi(self):
-        import fastapi
-
-        def limited(function):
-            async def wrapper():
-                try:
-                    return await function()
-                except LookupError:
-                    return fastapi.Response("", 429)
-            return wrapper
-
-        @limited
-        async def view():
-            self.charge(LookupError())
-
-        self.assertEqual(self.twice(self.fastapi(view)), (504, 409, 1))
-
-    def test_returned_429_and_failed_login_release(self):
-        self.assertEqual(self.twice(self.flask(responding(429)(lambda: self.charge() or ("", 429)))), (429, 429, 2))
-        self.assertEqual(self.twice(self.flask(responding(401)(lambda: {}["signature"]))), (401, 401, 0))
-
-    def test_handler_catches_the_error_of_its_helper(self):
-        def check_limit():
-            raise LookupError
-
-        def view():
-            try:
-                return check_limit()
-            except LookupError:
-                return "", 429
-
-        self.assertEqual(self.twice(self.flask(view)), (429, 429, 0))
+        client = self.flask(priced(lambda cents: f"charged {cents}"))
+        self.assertEqual(client.post("/charge", headers=KEY).text, "charged 500")
 
 
 class InnerCallInAThreadPool(Service):

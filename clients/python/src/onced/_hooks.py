@@ -42,7 +42,6 @@ class _Watch(_Frame):
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
-        self.has_hidden_error = False  # See _watch_closure.
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -85,10 +84,7 @@ class _Watch(_Frame):
 
     def may_miss_error(self) -> bool:
         """Reports whether code without hooks can have turned an exception of the handler into a response."""
-        return self.has_hidden_error or self.started is None and not self.has_view
-
-    def hide(self, _error: BaseException) -> None:
-        self.has_hidden_error = True
+        return self.started is None and not self.has_view
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
@@ -131,16 +127,16 @@ def _is_failed_call(error: BaseException) -> bool:
     return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
 
 
-def _observed(function: Callable, on_call: Callable, on_error: Callable = _Watch.note) -> Callable:
-    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and on_error receives
-    it with an exception. At other times, the wrapper only calls the function."""
+def _observed(function: Callable, on_call: Callable) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
+    the function is noted. At other times, the wrapper only calls the function."""
 
     def begin(args: tuple, kwargs: dict) -> Callable:
         operation = _current.get()
         if operation is None:
             return lambda error: None
         on_call(operation.watch, *args, **kwargs)
-        return functools.partial(on_error, operation.watch)
+        return operation.watch.note
 
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         note = begin(args, kwargs)
@@ -172,8 +168,7 @@ def _report_start(view: Any) -> Any:
     decorator = None
     while hasattr(view, "__wrapped__"):
         decorator, view = view, view.__wrapped__
-    _watch_closure(getattr(view, "__func__", view))
-    if not _is_plain_function(view):
+    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
         return None
     code, found = view.__code__, False
     for cell in getattr(decorator, "__closure__", None) or ():
@@ -185,33 +180,6 @@ def _report_start(view: Any) -> Any:
             if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
                 found = True
     return code if found else None
-
-
-def _is_plain_function(value: Any) -> bool:
-    return inspect.isfunction(value) and not value.__code__.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
-
-
-def _watch_closure(view: Any) -> None:
-    """Sees the exceptions of a handler inside a decorator without functools.wraps.
-
-    Such a decorator has received the handler as a parameter, and takes the same arguments. The same can be true of a
-    function that checks a signature, so these exceptions only cast doubt on a 429.
-    """
-    if not inspect.isfunction(view):
-        return
-    for name, cell in zip(view.__code__.co_freevars, view.__closure__ or ()):
-        with contextlib.suppress(ValueError):  # The cell is empty.
-            inner = cell.cell_contents
-            if not _is_plain_function(inner) or inner.__name__ == name or vars(inner).get("onced_wrapper") is inner:
-                continue
-            takes_any = view.__code__.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
-            if takes_any or view.__code__.co_argcount == inner.__code__.co_argcount:
-                cell.cell_contents = _observed(inner, _ignore, _Watch.hide)
-                _watch_closure(inner)
-
-
-def _ignore(*_: Any, **__: Any) -> None:
-    pass
 
 
 def _watch_router(call: Callable, _module: str) -> Callable:
@@ -407,7 +375,7 @@ def _is_rest_framework(view: Callable) -> bool:
     return hasattr(getattr(view, "cls", None), "initialize_request")
 
 
-def _hook(on_call: Callable = _ignore) -> Callable:
+def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
     """Returns what wraps a function of a framework. If on_call fails, the framework is not as it was tested."""
 
     def wrap(function: Callable, module: str) -> Callable:
