@@ -1248,9 +1248,6 @@ const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new 
 /** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
 const throwers = new WeakMap()
 
-/** @type {Map<number, number>} when a failure with each status has last left a call, in any context */
-const statusTimes = new Map()
-
 /** Frame is one run of a user's function, step, lookup, or handler. */
 class Frame {
   began = ++errorTimes.now
@@ -1267,15 +1264,6 @@ class Frame {
   isInner(error) {
     if (!speaksForCall(error)) return false
     return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
-  }
-
-  /**
-   * Reports whether a status can be that of an inner call that has lost its context. Anyone can cause a 401, so it does
-   * not count.
-   * @type {(status: number) => boolean}
-   */
-  mayPassOn(status) {
-    return status !== 401 && Number(statusTimes.get(status)) > this.began
   }
 
   /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
@@ -1311,7 +1299,6 @@ async function noteError(call, owner) {
     if (!speaksForCall(error) && !isGuardRefusal(error)) throw error
     const outer = frames.getStore()
     if (outer?.mayHaveEffect) outer.lastError = error
-    if (!owner) statusTimes.set(error.status, ++errorTimes.now)
     if (!speaksForCall(error)) throw error
     errorTimes.left.set(error, ++errorTimes.now)
     outer?.errors.set(error, true)
@@ -1323,7 +1310,6 @@ async function noteError(call, owner) {
 
 /** @type {(status: number) => void} notes that a call returns a Response that is a failure */
 function noteStatus(status) {
-  statusTimes.set(status, ++errorTimes.now)
   frames.getStore()?.statuses.add(status)
 }
 
@@ -6201,7 +6187,6 @@ class Watch {
     const outcome = outcomeOf(status, report)
     const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
     if (report === undefined && frees && this.frame?.lastError) return 'unknown'
-    if (report === undefined && frees && this.frame?.mayPassOn(status) && this.mayHaveResponded) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
@@ -8274,4 +8259,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.1aa27282b458fb6a')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.73e4a4413d68a045')] ??= module.exports

@@ -14,9 +14,6 @@ const frames = /** @type {any} */ (process)[Symbol.for('onced.frames')] ??= new 
 /** @type {WeakMap<object, Frame>} the handler that has thrown a refusal; an error handler can run outside its context */
 const throwers = new WeakMap()
 
-/** @type {Map<number, number>} when a failure with each status has last left a call, in any context */
-const statusTimes = new Map()
-
 /** Frame is one run of a user's function, step, lookup, or handler. */
 class Frame {
   began = ++errorTimes.now
@@ -33,15 +30,6 @@ class Frame {
   isInner(error) {
     if (!speaksForCall(error)) return false
     return this.errors.get(error) ?? Number(errorTimes.left.get(error)) > this.began
-  }
-
-  /**
-   * Reports whether a status can be that of an inner call that has lost its context. Anyone can cause a 401, so it does
-   * not count.
-   * @type {(status: number) => boolean}
-   */
-  mayPassOn(status) {
-    return status !== 401 && Number(statusTimes.get(status)) > this.began
   }
 
   /** @type {(fn: () => unknown, canChange?: boolean) => Promise<unknown>} replaces an inner error; see outcomeUnknown */
@@ -77,7 +65,6 @@ async function noteError(call, owner) {
     if (!speaksForCall(error) && !isGuardRefusal(error)) throw error
     const outer = frames.getStore()
     if (outer?.mayHaveEffect) outer.lastError = error
-    if (!owner) statusTimes.set(error.status, ++errorTimes.now)
     if (!speaksForCall(error)) throw error
     errorTimes.left.set(error, ++errorTimes.now)
     outer?.errors.set(error, true)
@@ -89,7 +76,6 @@ async function noteError(call, owner) {
 
 /** @type {(status: number) => void} notes that a call returns a Response that is a failure */
 function noteStatus(status) {
-  statusTimes.set(status, ++errorTimes.now)
   frames.getStore()?.statuses.add(status)
 }
 

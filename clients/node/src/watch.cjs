@@ -195,7 +195,6 @@ class Watch {
     const outcome = outcomeOf(status, report)
     const frees = outcome === 'not-executed' || this.#opensGuard(status) && status !== 402 && !this.refusal // see mark
     if (report === undefined && frees && this.frame?.lastError) return 'unknown'
-    if (report === undefined && frees && this.frame?.mayPassOn(status) && this.mayHaveResponded) return 'unknown'
     const isTrusted = outcome === 'executed'
       ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)

@@ -146,12 +146,12 @@ test('a response after an inner error is no decline, except for 402', async t =>
   }
 })
 
-test('a handler does not pass on the status of a call that has lost its context', async t => {
-  for (const inner of [paid, refusals.conflict]) {
-    const queued = AsyncResource.bind(inner)
-    assert.deepEqual(await respondOnce(t, res => queued().catch(({ status }) => res.writeHead(status).end())), [504, 'unknown'])
+test('the failure of an unrelated call does not change the outcome of a handler', async t => {
+  const throttled = () => other.once(randomUUID(), () => new Response('', { status: 429 }))
+  for (const [call, status, state] of [[paid, 409, 'completed'], [refusals.conflict, 409, 'completed'], [throttled, 429, 'key_not_found']]) {
+    const unrelated = AsyncResource.bind(() => call().catch(error => error))
+    assert.deepEqual(await respondOnce(t, async res => res.writeHead((await unrelated()).status).end()), [status, state])
   }
-  assert.deepEqual(await respondOnce(t, res => res.writeHead(409).end()), [409, 'completed'])
 })
 
 test('errorResponse leaves the outcome to the handler', async t => {
