@@ -6350,8 +6350,9 @@ class HeldResponse {
     return isTruncated || this.isBrokenOff ? 'unknown' : this.watch.outcome(this.status, this.#headers['onced-outcome'])
   }
 
-  /** @returns {boolean} whether only the status says that nothing has happened, although the handler may have run */
+  /** @returns {boolean} whether only a 401 or 429 says that nothing has happened, although the handler may have run */
   get mayHideEffect() {
+    if (![401, 429].includes(this.status)) return false
     return this.outcome === 'not-executed' && this.#headers['onced-outcome'] === undefined && this.watch.mayHaveResponded
   }
 
@@ -8259,4 +8260,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.73e4a4413d68a045')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.74246ee74ca6dd4f')] ??= module.exports

@@ -74,8 +74,9 @@ class HeldResponse {
     return isTruncated || this.isBrokenOff ? 'unknown' : this.watch.outcome(this.status, this.#headers['onced-outcome'])
   }
 
-  /** @returns {boolean} whether only the status says that nothing has happened, although the handler may have run */
+  /** @returns {boolean} whether only a 401 or 429 says that nothing has happened, although the handler may have run */
   get mayHideEffect() {
+    if (![401, 429].includes(this.status)) return false
     return this.outcome === 'not-executed' && this.#headers['onced-outcome'] === undefined && this.watch.mayHaveResponded
   }
 

@@ -155,6 +155,14 @@ test('without a framework, the lookup decides unless the response has Onced-Outc
   }
 })
 
+test('a 307, 308, 421, or 425 frees the key without the lookup', async t => {
+  for (const status of [307, 308, 421, 425]) {
+    const { url } = await serve(t, withLookup(t, assert.fail), (_, res) => res.writeHead(status).end())
+    const key = randomUUID()
+    assert.deepEqual([(await send(url, charge(key))).status, await readState(client, key)], [status, 'key_not_found'])
+  }
+})
+
 const statuses = { unpaid: 200, failed: 200, paid: 'guard_already_done', pending: 'guard_in_progress', other: 'guard_in_progress' }
 const byHeader = paying(order => order.split(' ')[0], req => req.headers.order)
 
