@@ -58,6 +58,13 @@ class Emergency:
                 self.sell(status, **options)
                 self.assertEqual(self.twice(PAY, key)[1:], want)
 
+    def test_order_is_checked_inside_a_middleware_that_protects(self):
+        outer = {"protect": ["POST /*"], "account": "shared", "client": self.client}
+        for status, want in ("paid", 0), ("pending", 0), ("unpaid", 1):
+            route = onced.Route("POST /orders/{order}/pay", pays=onced.Pays("order", mock.Mock(return_value=status), name=status))
+            self.app = type(self).create(self.view, [{**outer, "protect": [route], "mode": "emergency", "timeout": 30}, outer])
+            self.assertEqual(self.twice(PAY)[2], want, status)
+
     def test_order_cannot_be_determined(self):
         for order, code in (lambda _: None, "invalid_request"), (lambda _: 1 / 0, "unavailable"):
             self.sell("unpaid", order)

@@ -92,8 +92,8 @@ class _Observation:
         """Surrounds step 1, whose errors reach the client only if they keep its order from being checked."""
         try:
             yield
-        except _Unprotected:
-            self.checks_order = False
+        except _Unprotected:  # An outer middleware that has the key can lack pays, so the order is still checked.
+            pass
         except Exception as error:
             if self.checks_order and getattr(error, "code", None) not in _NO_IDENTITY:
                 raise
@@ -108,7 +108,7 @@ class _Observation:
 
     def check_order(self) -> str:
         """Returns the status of the order, or raises the refusal of the request. It needs no cluster."""
-        if not self.request._order:  # The request has no key or no account.
+        if not self.request._order:  # The request has no key or no account, or an outer middleware protects it.
             self.middleware.find_order(self.request)
         status = self.request._order.status(self.middleware.client, _lookup_time(self.middleware.timeout))
         if status in ("unpaid", "failed"):
