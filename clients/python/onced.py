@@ -2186,6 +2186,7 @@ class _Watch(_Frame):
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
+        self.leads_to_hooks: Callable[[], bool] = lambda: False  # whether a hook would report any handler's start
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -2228,7 +2229,9 @@ class _Watch(_Frame):
 
     def may_miss_error(self) -> bool:
         """Reports whether code without hooks can have turned an exception of the handler into a response."""
-        return self.started is None and not self.has_view
+        if self.started is not None or self.has_view:
+            return False
+        return self.answered is not None or not self.leads_to_hooks()  # Starlette's router can mount any application.
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
@@ -5812,6 +5815,14 @@ def _inner_app(app: Any) -> Any:
     return None
 
 
+def _leads_to_hooks(app: Any) -> bool:
+    """Reports whether the only application inside other middleware is of a framework that has hooks."""
+    try:
+        return _inner_app(app) is not None
+    except Exception:  # A proxy can refuse to show its attributes.
+        return False
+
+
 def _has_callable(value: Any) -> bool:
     if isinstance(value, (dict, list, tuple)):
         return any(map(_has_callable, value.values() if isinstance(value, dict) else value))
@@ -6989,6 +7000,8 @@ class _Observation:
         self.observer: _Observer = _shared(middleware.observer)
         self.outer = _current.get()  # The hooks report to only one middleware.
         self.watch: _Watch = self.outer.watch if self.outer else _Watch()
+        if not self.outer:
+            self.watch.leads_to_hooks = middleware._leads_to_hooks
         self.recorder = _Recorder(middleware.max_response, self)
         self.is_admitted = False  # The functions of step 1 have succeeded.
         self.operation: Operation | None = None  # None if the request is not recorded
@@ -7496,6 +7509,7 @@ class _Middleware:
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self._patterns = _Patterns(app, self.routes, self.client, self.log)
+        self._leads_to_hooks = functools.cache(lambda: _leads_to_hooks(self.app))  # The application can load late.
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
@@ -7723,12 +7737,14 @@ class _Middleware:
         policy = replace(self.policy, order=request._order) if request._order else self.policy
         if route in self.updates:  # The lookup and the steps describe the POST.
             policy = replace(policy, lookup=None, steps=False)
-        return policy.operation(self.client, key, self.scope_of(route), account, {
+        operation = policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
+        operation.watch.leads_to_hooks = self._leads_to_hooks
+        return operation
 
     def begin(self, route: _Route, request: Request, account: Any, _prepared: Operation | None = None) -> Operation | _Reply:
         """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
@@ -7954,9 +7970,12 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
+        creator = sys._getframe(1)
+        while creator.f_code.co_name == "__init__" and creator.f_locals.get("self") is self:  # of a subclass
+            creator = creator.f_back
         # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
         # application has no lifespan, and starts anyway.
-        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.in_starlette = creator.f_code.co_name == "build_middleware_stack"
         self.invalid = None  # what is wrong with the options
         try:
             super().__init__(app, protect, **options)

@@ -131,6 +131,70 @@ class FrameworkWithoutHooks(Service):
         lookup.assert_not_called()
 
 
+class Limiter:
+    """Refuses every request to an ASGI application."""
+
+    def __init__(self, app, **settings):
+        self.app = app
+        vars(self).update(settings)
+
+    async def __call__(self, scope, receive, send):
+        import fastapi
+        await fastapi.Response("", 429)(scope, receive, send)
+
+
+class RateLimiterBeforeTheFramework(Service):
+    def twice_asgi(self, app, path="/charge"):
+        import fastapi.testclient
+        return self.twice(fastapi.testclient.TestClient(app), path)
+
+    def test_around_fastapi(self):
+        import fastapi
+        app = onced.ASGIMiddleware(Limiter(fastapi.FastAPI()), **self.options())
+        self.assertEqual(self.twice_asgi(app), (429, 429, 0))
+
+    def test_subclass_and_factory(self):
+        import fastapi
+        options = self.options()
+
+        class Subclass(onced.ASGIMiddleware):
+            def __init__(self, app):
+                super().__init__(app, **options)
+
+        for middleware, settings in (Subclass, {"key": str}), (lambda app: onced.ASGIMiddleware(app, **options), {}):
+            app = fastapi.FastAPI()
+            app.add_middleware(Limiter, **settings)
+            app.add_middleware(middleware)
+            self.assertEqual(self.twice_asgi(app), (429, 429, 0))
+
+    def test_around_flask(self):
+        import flask
+        from werkzeug import Response, test
+
+        class WSGILimiter(Limiter):
+            def __call__(self, environ, start_response):
+                return Response("", 429)(environ, start_response)
+
+        app = onced.WSGIMiddleware(WSGILimiter(flask.Flask("shop").wsgi_app), **self.options())
+        self.assertEqual(self.twice(test.Client(app)), (429, 429, 0))
+
+    def test_application_without_hooks_stays_unknown(self):
+        import fastapi
+
+        async def throttled(scope, receive, send):
+            self.charge()
+            await fastapi.Response("", 429)(scope, receive, send)
+
+        class Dispatcher(Limiter):
+            async def __call__(self, *arguments):
+                await self.other(*arguments)
+
+        mounting = fastapi.FastAPI()
+        mounting.mount("/shop", throttled)
+        for app in throttled, mounting, Dispatcher(fastapi.FastAPI(), other=throttled):
+            self.assertEqual(self.twice_asgi(onced.ASGIMiddleware(app, **self.options()), "/shop/charge"), (504, 409, 1))
+
+
 class DecoratorWithoutWraps(Service):
     def test_function_in_a_closure_keeps_its_identity(self):
         prices = {}

@@ -30,9 +30,12 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
+        creator = sys._getframe(1)
+        while creator.f_code.co_name == "__init__" and creator.f_locals.get("self") is self:  # of a subclass
+            creator = creator.f_back
         # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
         # application has no lifespan, and starts anyway.
-        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.in_starlette = creator.f_code.co_name == "build_middleware_stack"
         self.invalid = None  # what is wrong with the options
         try:
             super().__init__(app, protect, **options)

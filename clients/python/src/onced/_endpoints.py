@@ -83,6 +83,14 @@ def _inner_app(app: Any) -> Any:
     return None
 
 
+def _leads_to_hooks(app: Any) -> bool:
+    """Reports whether the only application inside other middleware is of a framework that has hooks."""
+    try:
+        return _inner_app(app) is not None
+    except Exception:  # A proxy can refuse to show its attributes.
+        return False
+
+
 def _has_callable(value: Any) -> bool:
     if isinstance(value, (dict, list, tuple)):
         return any(map(_has_callable, value.values() if isinstance(value, dict) else value))

@@ -42,6 +42,7 @@ class _Watch(_Frame):
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
+        self.leads_to_hooks: Callable[[], bool] = lambda: False  # whether a hook would report any handler's start
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -84,7 +85,9 @@ class _Watch(_Frame):
 
     def may_miss_error(self) -> bool:
         """Reports whether code without hooks can have turned an exception of the handler into a response."""
-        return self.started is None and not self.has_view
+        if self.started is not None or self.has_view:
+            return False
+        return self.answered is not None or not self.leads_to_hooks()  # Starlette's router can mount any application.
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""

@@ -13,6 +13,7 @@ from urllib.parse import quote, unquote
 from ._client import AsyncClient, Client
 from ._declines import _declines, _marks, _only_mark, _passed_marks
 from ._durations import _in_seconds, _seconds
+from ._endpoints import _leads_to_hooks
 from ._enums import _text_for
 from ._errors import OncedError, _GuardInside, _Unprotected, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
@@ -169,6 +170,7 @@ class _Middleware:
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self._patterns = _Patterns(app, self.routes, self.client, self.log)
+        self._leads_to_hooks = functools.cache(lambda: _leads_to_hooks(self.app))  # The application can load late.
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
@@ -396,12 +398,14 @@ class _Middleware:
         policy = replace(self.policy, order=request._order) if request._order else self.policy
         if route in self.updates:  # The lookup and the steps describe the POST.
             policy = replace(policy, lookup=None, steps=False)
-        return policy.operation(self.client, key, self.scope_of(route), account, {
+        operation = policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
+        operation.watch.leads_to_hooks = self._leads_to_hooks
+        return operation
 
     def begin(self, route: _Route, request: Request, account: Any, _prepared: Operation | None = None) -> Operation | _Reply:
         """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""

@@ -77,6 +77,8 @@ class _Observation:
         self.observer: _Observer = _shared(middleware.observer)
         self.outer = _current.get()  # The hooks report to only one middleware.
         self.watch: _Watch = self.outer.watch if self.outer else _Watch()
+        if not self.outer:
+            self.watch.leads_to_hooks = middleware._leads_to_hooks
         self.recorder = _Recorder(middleware.max_response, self)
         self.is_admitted = False  # The functions of step 1 have succeeded.
         self.operation: Operation | None = None  # None if the request is not recorded
