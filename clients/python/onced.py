@@ -2186,7 +2186,7 @@ class _Watch(_Frame):
         self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
         self.hooked: set[str] | None = None  # the modules in _HOOKS that had their hooks before the handler
         self.has_view = False  # Django has called a view.
-        self.has_hidden_error = False  # See _watch_closure.
+        self.leads_to_hooks: Callable[[], bool] = lambda: False  # whether a hook would report any handler's start
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -2229,10 +2229,9 @@ class _Watch(_Frame):
 
     def may_miss_error(self) -> bool:
         """Reports whether code without hooks can have turned an exception of the handler into a response."""
-        return self.has_hidden_error or self.started is None and not self.has_view
-
-    def hide(self, _error: BaseException) -> None:
-        self.has_hidden_error = True
+        if self.started is not None or self.has_view:
+            return False
+        return self.answered is not None or not self.leads_to_hooks()  # Starlette's router can mount any application.
 
     def surprise(self, status: int) -> str | None:
         """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
@@ -2275,16 +2274,16 @@ def _is_failed_call(error: BaseException) -> bool:
     return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
 
 
-def _observed(function: Callable, on_call: Callable, on_error: Callable = _Watch.note) -> Callable:
-    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and on_error receives
-    it with an exception. At other times, the wrapper only calls the function."""
+def _observed(function: Callable, on_call: Callable) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
+    the function is noted. At other times, the wrapper only calls the function."""
 
     def begin(args: tuple, kwargs: dict) -> Callable:
         operation = _current.get()
         if operation is None:
             return lambda error: None
         on_call(operation.watch, *args, **kwargs)
-        return functools.partial(on_error, operation.watch)
+        return operation.watch.note
 
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         note = begin(args, kwargs)
@@ -2316,8 +2315,7 @@ def _report_start(view: Any) -> Any:
     decorator = None
     while hasattr(view, "__wrapped__"):
         decorator, view = view, view.__wrapped__
-    _watch_closure(getattr(view, "__func__", view))
-    if not _is_plain_function(view):
+    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
         return None
     code, found = view.__code__, False
     for cell in getattr(decorator, "__closure__", None) or ():
@@ -2329,33 +2327,6 @@ def _report_start(view: Any) -> Any:
             if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
                 found = True
     return code if found else None
-
-
-def _is_plain_function(value: Any) -> bool:
-    return inspect.isfunction(value) and not value.__code__.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
-
-
-def _watch_closure(view: Any) -> None:
-    """Sees the exceptions of a handler inside a decorator without functools.wraps.
-
-    Such a decorator has received the handler as a parameter, and takes the same arguments. The same can be true of a
-    function that checks a signature, so these exceptions only cast doubt on a 429.
-    """
-    if not inspect.isfunction(view):
-        return
-    for name, cell in zip(view.__code__.co_freevars, view.__closure__ or ()):
-        with contextlib.suppress(ValueError):  # The cell is empty.
-            inner = cell.cell_contents
-            if not _is_plain_function(inner) or inner.__name__ == name or vars(inner).get("onced_wrapper") is inner:
-                continue
-            takes_any = view.__code__.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
-            if takes_any or view.__code__.co_argcount == inner.__code__.co_argcount:
-                cell.cell_contents = _observed(inner, _ignore, _Watch.hide)
-                _watch_closure(inner)
-
-
-def _ignore(*_: Any, **__: Any) -> None:
-    pass
 
 
 def _watch_router(call: Callable, _module: str) -> Callable:
@@ -2551,7 +2522,7 @@ def _is_rest_framework(view: Callable) -> bool:
     return hasattr(getattr(view, "cls", None), "initialize_request")
 
 
-def _hook(on_call: Callable = _ignore) -> Callable:
+def _hook(on_call: Callable = lambda *_, **__: None) -> Callable:
     """Returns what wraps a function of a framework. If on_call fails, the framework is not as it was tested."""
 
     def wrap(function: Callable, module: str) -> Callable:
@@ -5844,6 +5815,14 @@ def _inner_app(app: Any) -> Any:
     return None
 
 
+def _leads_to_hooks(app: Any) -> bool:
+    """Reports whether the only application inside other middleware is of a framework that has hooks."""
+    try:
+        return _inner_app(app) is not None
+    except Exception:  # A proxy can refuse to show its attributes.
+        return False
+
+
 def _has_callable(value: Any) -> bool:
     if isinstance(value, (dict, list, tuple)):
         return any(map(_has_callable, value.values() if isinstance(value, dict) else value))
@@ -7021,6 +7000,8 @@ class _Observation:
         self.observer: _Observer = _shared(middleware.observer)
         self.outer = _current.get()  # The hooks report to only one middleware.
         self.watch: _Watch = self.outer.watch if self.outer else _Watch()
+        if not self.outer:
+            self.watch.leads_to_hooks = middleware._leads_to_hooks
         self.recorder = _Recorder(middleware.max_response, self)
         self.is_admitted = False  # The functions of step 1 have succeeded.
         self.operation: Operation | None = None  # None if the request is not recorded
@@ -7036,8 +7017,8 @@ class _Observation:
         """Surrounds step 1, whose errors reach the client only if they keep its order from being checked."""
         try:
             yield
-        except _Unprotected:
-            self.checks_order = False
+        except _Unprotected:  # An outer middleware that has the key can lack pays, so the order is still checked.
+            pass
         except Exception as error:
             if self.checks_order and getattr(error, "code", None) not in _NO_IDENTITY:
                 raise
@@ -7052,7 +7033,7 @@ class _Observation:
 
     def check_order(self) -> str:
         """Returns the status of the order, or raises the refusal of the request. It needs no cluster."""
-        if not self.request._order:  # The request has no key or no account.
+        if not self.request._order:  # The request has no key or no account, or an outer middleware protects it.
             self.middleware.find_order(self.request)
         status = self.request._order.status(self.middleware.client, _lookup_time(self.middleware.timeout))
         if status in ("unpaid", "failed"):
@@ -7528,6 +7509,7 @@ class _Middleware:
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self._patterns = _Patterns(app, self.routes, self.client, self.log)
+        self._leads_to_hooks = functools.cache(lambda: _leads_to_hooks(self.app))  # The application can load late.
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
@@ -7755,12 +7737,14 @@ class _Middleware:
         policy = replace(self.policy, order=request._order) if request._order else self.policy
         if route in self.updates:  # The lookup and the steps describe the POST.
             policy = replace(policy, lookup=None, steps=False)
-        return policy.operation(self.client, key, self.scope_of(route), account, {
+        operation = policy.operation(self.client, key, self.scope_of(route), account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
+        operation.watch.leads_to_hooks = self._leads_to_hooks
+        return operation
 
     def begin(self, route: _Route, request: Request, account: Any, _prepared: Operation | None = None) -> Operation | _Reply:
         """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
@@ -7986,9 +7970,12 @@ class ASGIMiddleware(_Middleware):
     __doc__ = _Middleware.__doc__
 
     def __init__(self, app, protect, **options):
+        creator = sys._getframe(1)
+        while creator.f_code.co_name == "__init__" and creator.f_locals.get("self") is self:  # of a subclass
+            creator = creator.f_back
         # Starlette creates its middleware during the first event. A server takes an exception there to mean that the
         # application has no lifespan, and starts anyway.
-        self.in_starlette = sys._getframe(1).f_code.co_name == "build_middleware_stack"
+        self.in_starlette = creator.f_code.co_name == "build_middleware_stack"
         self.invalid = None  # what is wrong with the options
         try:
             super().__init__(app, protect, **options)
