@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/e2e/internal/rig"
 )
 
-// TestReloadUnderLoad changes the routes repeatedly under load. One operation continues while its route is removed. No
+// TestReloadUnderLoad changes the routes repeatedly under load. One operation continues while its route is turned off. No
 // request fails, and no operation runs twice.
 func TestReloadUnderLoad(t *testing.T) {
 	t.Parallel()
@@ -35,8 +35,10 @@ func TestReloadUnderLoad(t *testing.T) {
 		io.WriteString(w, r.Header.Get("Idempotency-Key"))
 	}))
 	defer u.Close()
+	finishRefund := sync.OnceFunc(func() { close(release) })
+	defer finishRefund() // Close waits for it.
 	both := rig.RouteConfig(u.URL, "POST /charge") + "    - match: POST /refund\n"
-	one := rig.RouteConfig(u.URL, "POST /charge") + "      max_concurrent: 100\n"
+	one := rig.RouteConfig(u.URL, "POST /charge") + "      max_concurrent: 100\n    - match: POST /refund\n      key: off\n"
 	invalid := rig.RouteConfig(u.URL, "POST /charge") + "      lease: 30\n"
 	file := rig.WriteFile(t, both)
 	r := rig.StartNode(t, nil, "--config", file)
@@ -85,10 +87,10 @@ func TestReloadUnderLoad(t *testing.T) {
 		change(one, "reloaded the routes", i+1+i)
 		change(invalid, "reload failed: keeping the old settings", i+1)
 		r.WaitCount(t, "onced.yaml:7: gateway: routes[0] (POST /charge): lease: ", i+1)
-		if i == 5 { // The route has been removed.
-			close(release)
+		if i == 5 { // The route is off.
+			finishRefund()
 			if got := <-slow; got != "201slowfalse" {
-				t.Errorf("the operation whose route was removed got %s", got)
+				t.Errorf("the operation whose route was turned off got %s", got)
 			}
 		}
 		change(both, "reloaded the routes", i+2+i)

@@ -172,7 +172,7 @@ func TestClosedLog(t *testing.T) {
 	}
 }
 
-// TestReload loads an invalid file, new routes, and a setting that needs a restart.
+// TestReload loads an invalid file, one that lacks a live route, new routes, and a setting that needs a restart.
 func TestReload(t *testing.T) {
 	t.Parallel()
 	u := rig.NewHeldService(t)
@@ -196,7 +196,9 @@ func TestReload(t *testing.T) {
 	if _, _, header := rig.PostWithKey(t, r.Gateway+"/charge", "k-2"); header.Get("Idempotency-Replayed") != "true" {
 		t.Error("the invalid file has removed the old routes")
 	}
-	change("request_timeout: 5s\n" + rig.RouteConfig(u.URL, "POST /refund"))
+	change(rig.RouteConfig(u.URL, "POST /refund"))
+	r.WaitLine(t, "the reload removes the route")
+	change("request_timeout: 5s\n" + rig.RouteConfig(u.URL, "POST /refund") + "    - match: POST /charge\n")
 	r.WaitLine(t, "restart to apply changed settings")
 	r.WaitLine(t, "reloaded the routes")
 	rig.PostWithKey(t, r.Gateway+"/refund", "k-3")
