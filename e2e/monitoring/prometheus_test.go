@@ -43,7 +43,7 @@ func TestPrometheus(t *testing.T) {
 		gateway := rig.GatewaySettings(n.Gateway, u.URL,
 			nodes.Settings{"match": "POST /slow/{name}", "timeout": "1s", "max_concurrent": 1, "on_unknown": "probe", "probe": "GET /slow/{key}"},
 			nodes.Settings{"match": "POST /large/{name}", "max_response": "1KiB"},
-			nodes.Settings{"match": "POST /bad/gateway"},
+			nodes.Settings{"match": "POST /bad/gateway", "wait": "0s"},
 			nodes.Settings{"match": "POST /only", "fingerprint": nodes.Settings{"only_fields": []string{"body:/id"}}},
 			nodes.Settings{"match": "POST /{path}"})
 		gateway["blobs"] = nodes.Settings{"dir": blobs}
