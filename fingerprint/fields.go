@@ -2,9 +2,8 @@ package fingerprint
 
 import (
 	"encoding/binary"
+	"encoding/json/jsontext"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // Fields finds the values of some fields in JSON texts.

@@ -3,10 +3,9 @@ package fingerprint
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json/jsontext"
 	"io"
 	"slices"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 const (

@@ -2,12 +2,11 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"log/slog"
 	"net/http"
 	"sync"
 	"sync/atomic"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/wire"

@@ -1,6 +1,6 @@
 module github.com/onced/onced/deploy/kubetest
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/onced/onced v0.0.0

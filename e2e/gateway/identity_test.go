@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"encoding/json/v2"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,8 +15,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-
-	"github.com/go-json-experiment/json"
 
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/lab/nodes"

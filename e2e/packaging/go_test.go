@@ -41,7 +41,7 @@ func TestGoGetFromGit(t *testing.T) {
 	got := strings.Fields(s.run(t, `cd "$GOMODCACHE/cache/download"
 		for zip in */*/@v/*.zip */*/*/@v/*.zip */*/*/*/@v/*.zip; do [ ! -f "$zip" ] || echo "${zip%/@v/*}"; done | LC_ALL=C sort`))
 	want := []string{
-		"github.com/andybalholm/brotli", "github.com/go-json-experiment/json", "github.com/klauspost/compress", module,
+		"github.com/andybalholm/brotli", "github.com/klauspost/compress", module,
 		"golang.org/x/net", "golang.org/x/text",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {

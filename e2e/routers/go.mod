@@ -1,6 +1,6 @@
 module github.com/onced/onced/e2e/routers
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/felixge/httpsnoop v1.1.0
@@ -26,7 +26,6 @@ require (
 	github.com/cloudwego/base64x v0.1.6 // indirect
 	github.com/gabriel-vasile/mimetype v1.4.13 // indirect
 	github.com/gin-contrib/sse v1.1.0 // indirect
-	github.com/go-json-experiment/json v1.27.2 // indirect
 	github.com/go-playground/locales v0.14.1 // indirect
 	github.com/go-playground/universal-translator v0.18.1 // indirect
 	github.com/go-playground/validator/v10 v10.30.3 // indirect

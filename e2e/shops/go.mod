@@ -1,18 +1,15 @@
 module github.com/onced/onced/e2e/shops
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/onced/onced => ../..
-
-require (
-	github.com/onced/onced v0.0.0
-	golang.org/x/net v0.62.0
-)
 
 require github.com/go-json-experiment/json v1.27.2 // indirect
 
 require (
 	github.com/chromedp/cdproto v0.161.4
 	github.com/chromedp/chromedp v0.24.8
+	github.com/onced/onced v0.0.0
 	go.yaml.in/yaml/v3 v3.0.5
+	golang.org/x/net v0.62.0
 )

@@ -2,11 +2,10 @@ package routes
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"strconv"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"

@@ -1,11 +1,10 @@
 package derived
 
 import (
+	"encoding/json/jsontext"
 	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
 )

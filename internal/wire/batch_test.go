@@ -1,11 +1,11 @@
 package wire
 
 import (
+	"encoding/json/jsontext"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/go-json-experiment/json/jsontext"
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced"

@@ -2,10 +2,9 @@ package wire
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
-
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // The fields of an operation depend on its "op", which can be anywhere in it, and an invalid operation must not affect the

@@ -1,12 +1,11 @@
 package wire
 
 import (
+	"encoding/json/v2"
 	"fmt"
 	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/go-json-experiment/json"
 )
 
 const (

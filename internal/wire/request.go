@@ -2,9 +2,8 @@ package wire
 
 import (
 	"cmp"
+	"encoding/json/jsontext"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/derived"

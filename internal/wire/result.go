@@ -1,10 +1,9 @@
 package wire
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/protect"

@@ -1,6 +1,6 @@
 module github.com/onced/onced/redisapi/clienttest
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/onced/onced => ../..
 
@@ -19,5 +19,6 @@ require (
 	github.com/prometheus/procfs v0.22.0 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/text v0.43.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

@@ -1,6 +1,6 @@
 module github.com/onced/onced/examples/checkout/go
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/jackc/pgx/v5 v5.13.0
@@ -9,7 +9,6 @@ require (
 
 require (
 	github.com/andybalholm/brotli v1.3.0 // indirect
-	github.com/go-json-experiment/json v1.27.2 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect

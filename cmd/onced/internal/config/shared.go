@@ -3,10 +3,9 @@ package config
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/json/v2"
 	"fmt"
 	"strings"
-
-	"github.com/go-json-experiment/json"
 
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/tokens"

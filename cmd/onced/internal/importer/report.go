@@ -3,14 +3,13 @@ package importer
 import (
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"io"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // This file reads a provider's report for onced keys resolve. The operator names the columns, so all others are ignored.

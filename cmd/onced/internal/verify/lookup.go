@@ -3,12 +3,11 @@ package verify
 import (
 	"bytes"
 	"context"
+	"encoding/json/jsontext"
 	"errors"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
