@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/gomodule/redigo v1.9.3
 	github.com/onced/onced v0.0.0
-	go.yaml.in/yaml/v3 v3.0.5
+	go.yaml.in/yaml/v3 v3.0.6
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 	golang.org/x/tools v0.54.0
 )

@@ -3,7 +3,7 @@ package stripetest
 import (
 	"testing"
 
-	"github.com/stripe/stripe-go/v85"
+	"github.com/stripe/stripe-go/v87"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
