@@ -16,8 +16,10 @@ const hasKeyOption = readFileSync(file, 'utf8').includes('key:function') // Earl
 
 const address = { host: '127.0.0.1', port: Number(PORT) }
 
+const shared = process.env.OLD_CLIENT === '1' ? undefined : 'shared'
+
 /** Returns the middleware. account is undefined for the route /late. */
-const protect = (account = 'shared', more) => {
+const protect = (account = shared, more) => {
   return onced({ account, lease: LEASE ? `${LEASE}s` : undefined, ...MODE && { mode: MODE }, ...more })
 }
 
