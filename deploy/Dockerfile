@@ -24,7 +24,7 @@ CMD ["serve"]
 FROM base AS prebuilt
 COPY --chown=0:0 dist/onced /onced
 
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

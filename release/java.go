@@ -15,7 +15,7 @@ import (
 	"strconv"
 )
 
-const oldestJDK = 17
+const oldestJDK = 25
 
 var mavenVersions = regexp.MustCompile(`(?s)Apache (Maven [\w.-]+).*Java version: ((\d+)[^,]*)`)
 

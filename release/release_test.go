@@ -35,8 +35,8 @@ func TestChangesOf(t *testing.T) {
 }
 
 func TestJavaTools(t *testing.T) {
-	for java, want := range map[string]string{"17.0.15": "Maven 3.8.7 on JDK 17.0.15", "25": "Maven 3.8.7 on JDK 25", "11.0.2": "", "1.8.0_402": "", "": ""} {
-		got := parseJavaTools("\x1b[1mApache Maven 3.8.7\x1b[m\nJava version: " + java + ", vendor: Debian")
+	for java, want := range map[string]string{"25.0.3": "Maven 3.10.3 on JDK 25.0.3", "25": "Maven 3.10.3 on JDK 25", "17.0.15": "", "1.8.0_402": "", "": ""} {
+		got := parseJavaTools("\x1b[1mApache Maven 3.10.3\x1b[m\nJava version: " + java + ", vendor: Debian")
 		if got != want {
 			t.Errorf("Java %s: got %q, want %q", java, got, want)
 		}

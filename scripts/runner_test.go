@@ -172,7 +172,7 @@ func TestVerdicts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write("go.mod", "module sample\ngo 1.26\n")
+	write("go.mod", "module sample\ngo 1.27\n")
 	for _, c := range []struct {
 		name, a, b, flags, shown string
 		code                     int

@@ -18,16 +18,13 @@ jobs:
   checks:
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm # .ci/run needs Debian.
+      image: golang:1.27-bookworm # .ci/run needs Debian.
       options: --privileged --init --cgroupns=host # The checks create namespaces, and start a Docker engine.
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # The checks build earlier releases from their commits.
           persist-credentials: false
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 20
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -31,7 +31,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: '1.26'
+          go-version: '1.27'
       - run: go install sigs.k8s.io/kind@v0.30.0 # with Kubernetes 1.34
       - run: deploy/kubetest/kind.sh create
       - run: scripts/test kubernetes

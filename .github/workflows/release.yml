@@ -18,12 +18,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: '1.26' # The script downloads the version that builds the release.
+          go-version: '1.27' # The script downloads the version that builds the release.
           cache: false # Nothing from another run may get into the files.
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - run: scripts/release "$GITHUB_REF_NAME"
       - run: ls dist/*/*.jar # If the Java client is left out, the script only warns.
       - uses: actions/upload-artifact@v4

@@ -15,9 +15,8 @@ const requires = /^const (\w+|\{[^}]*\}) = require\('([^']+)'\)\n/gm
 const exported = /^module\.exports = \{[^}]*\}\n/m
 const declarations = /^(?:async function|function|class|const|let) (\w+)/gm
 
-const loader = `// A bundle in the format of ES modules has no require. For an older Node.js, the package has builtins.mjs.
-const loadBuiltin = process.getBuiltinModule ??
-  (globalThis[Symbol.for('onced.Module')] ?? require('node:module')).createRequire(process.execPath)`
+const loader = `// A bundle in the format of ES modules has no require.
+const loadBuiltin = process.getBuiltinModule`
 
 /** @type {(code: string) => string} */
 const withSharedExports = code => `${code}

@@ -1,4 +1,2 @@
 // The entry point for bundlers, which select it with the condition "module". Node.js itself loads onced.cjs.
-import './builtins.mjs'
-
 export { default, onced, Client, MemoryClient, OncedError, NotExecuted, errorResponse } from './onced.cjs'

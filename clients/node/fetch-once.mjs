@@ -1,4 +1,4 @@
-// Calls an operation that onced protects, such as a payment, from a browser or from Node.js 18 and later.
+// Calls an operation that onced protects, such as a payment, from a browser or from Node.js 26 and later.
 //
 //   import { fetchOnce, finishOperation, operationKey } from 'onced/fetch-once'
 //

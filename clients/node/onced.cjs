@@ -1,7 +1,7 @@
 // Code generated from clients/node/src by "node clients/node/bundle.cjs". DO NOT EDIT.
 //
 // onced for Node.js services: makes a sensitive HTTP operation happen once, however often the client sends it.
-// One file without dependencies, for Node.js 18 and later. onced.d.cts explains the options.
+// One file without dependencies, for Node.js 26 and later. onced.d.cts explains the options.
 //
 //   const { onced } = require('onced')                             // or: import { onced } from 'onced'
 //
@@ -24,9 +24,8 @@
 // operations that are not HTTP requests.
 'use strict'
 
-// A bundle in the format of ES modules has no require. For an older Node.js, the package has builtins.mjs.
-const loadBuiltin = process.getBuiltinModule ??
-  (globalThis[Symbol.for('onced.Module')] ?? require('node:module')).createRequire(process.execPath)
+// A bundle in the format of ES modules has no require.
+const loadBuiltin = process.getBuiltinModule
 
 const { AsyncLocalStorage, AsyncResource } = loadBuiltin('node:async_hooks')
 const cluster = loadBuiltin('node:cluster')
@@ -586,7 +585,7 @@ const callersOf = callee => callSites(callee, maxCallers).map(site => ({ name: s
  * @typedef {object} Origin where and when a name was registered
  * @property {string} [file] of the module
  * @property {unknown} [run] identifies one run of a module that Node.js itself has loaded
- * @property {string} [hash] of the module's code; Node.js 18 has none
+ * @property {string} [hash] of the module's code
  * @property {number} [position] in that code
  * @property {boolean} [isPast] The synchronous code around the registration has ended.
  * @property {boolean} isNext
@@ -6017,7 +6016,7 @@ const hookAdvice = {
   Fastify: 'use Fastify 5, and add the middleware as a hook',
   Hono: 'call client.once in the handler instead',
   Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
-  Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12 with Node.js 20.19 or later',
+  Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12',
 }
 
 /** The files that send the responses of frameworks. The middleware can be in front of one without getting its objects. */
@@ -8260,4 +8259,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.74246ee74ca6dd4f')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.4ad913bedef461d4')] ??= module.exports

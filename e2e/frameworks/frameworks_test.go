@@ -12,15 +12,14 @@ type framework struct {
 	runtime string   // "node", "python3", or "go"
 	program string   // replaces the runtime in PATH
 	args    []string // of the runtime
-	minNode int      // the oldest Node.js that the framework supports
 }
 
 var frameworks = []framework{
 	{name: "express4", runtime: "node", args: []string{"services/node/express.cjs", "express4"}},
 	{name: "express5", runtime: "node", args: []string{"services/node/express.cjs", "express"}},
-	{name: "fastify", runtime: "node", args: []string{"services/node/fastify.cjs"}, minNode: 20},
+	{name: "fastify", runtime: "node", args: []string{"services/node/fastify.cjs"}},
 	{name: "koa", runtime: "node", args: []string{"services/node/koa.cjs"}},
-	{name: "nest", runtime: "node", args: []string{"services/node/nest.cjs"}, minNode: 20},
+	{name: "nest", runtime: "node", args: []string{"services/node/nest.cjs"}},
 	{name: "fastapi", runtime: "python3", args: []string{"services/python/fastapi_service.py"}},
 	{name: "django", runtime: "python3", args: []string{"services/python/django_service.py"}},
 	{name: "django-ninja", runtime: "python3", args: []string{"services/python/ninja_service.py"}},

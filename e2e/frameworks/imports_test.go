@@ -17,7 +17,7 @@ import (
 var imports = map[string]string{
 	"express.cjs": "compression express-jwt http-errors multer stripe", // and the Express in its argument
 	"fastify.cjs": "fastify @fastify/compress @fastify/error @fastify/jwt @fastify/multipart stripe",
-	"koa.cjs":     "koa koa-compress koa-jwt koa-mount koa-router13 @koa/bodyparser @koa/multer @koa/router multer stripe",
+	"koa.cjs":     "koa koa-compress koa-jwt koa-mount @koa/bodyparser @koa/multer @koa/router multer stripe",
 	"nest.cjs": "@nestjs/common @nestjs/core @nestjs/jwt @nestjs/platform-express " +
 		"class-transformer class-validator compression reflect-metadata rxjs stripe",
 	"pays.cjs": "express http-errors",

@@ -44,7 +44,7 @@ func TestRelease(t *testing.T) {
 		{"wheel", "/usr/bin/python3 -m wheel unpack *.whl", "...onced-1.2.3rc1...OK"}, // verifies the hashes in RECORD
 		{"jar", `jar --extract --file *.jar; grep -m1 '<version>' *.pom
 			grep -om1 'Apache License' META-INF/LICENSE; javap -v -cp *.jar io.github.onced.Onced | grep major`,
-			"<version>" + version + "</version>\nApache License\n...major version: 61"}, // Java 17
+			"<version>" + version + "</version>\nApache License\n...major version: 69"}, // Java 25
 		{"sbom", `tar -xf *.tar.gz
 			diff <(jq -r '.components[1:][] | .name + " " + .version' *.cdx.json) <(go version -m onced | awk '$1 == "dep" {print $2, $3}')
 			jq -r '.metadata.component.hashes[0].content + "  onced"' *.cdx.json | sha256sum --check`, "onced: OK"},

@@ -75,7 +75,7 @@ func checkNodeFiles(t *testing.T, installed, dir string) {
 	t.Helper()
 	want := []string{"LICENSE", "README.md", "package.json"}
 	wantCopy(t, filepath.Join(installed, "LICENSE"), "LICENSE")
-	for _, name := range []string{"README.md", "onced.cjs", "onced.d.cts", "bundled.mjs", "builtins.mjs", "fetch-once.mjs", "fetch-once.d.mts"} {
+	for _, name := range []string{"README.md", "onced.cjs", "onced.d.cts", "bundled.mjs", "fetch-once.mjs", "fetch-once.d.mts"} {
 		want = append(want, path.Join(dir, name))
 		wantCopy(t, filepath.Join(installed, dir, name), "clients/node/"+name)
 	}

@@ -5,7 +5,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
 
@@ -14,7 +14,7 @@
   <version>1</version>
 
   <properties>
-    <java.version>17</java.version>
+    <java.version>25</java.version>
     <onced.version>1.4.0-SNAPSHOT</onced.version>
   </properties>
 

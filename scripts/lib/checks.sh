@@ -89,10 +89,9 @@ check_racenodes() {
 	return $code
 }
 
-# The middleware depends on the internals of frameworks, which any release can change. The newest packages can need the
-# newest Node.js, which is the last one in ONCED_NODE_VERSIONS. The tests of the client add Nest on Fastify, and patterns.
+# The middleware depends on the internals of frameworks, which any release can change.
+# The tests of the client add Nest on Fastify, and patterns.
 check_newest() {
-	[[ -z ${ONCED_NODE_VERSIONS:-} ]] || PATH=$(dirname "${ONCED_NODE_VERSIONS##*:}"):$PATH
 	need node nodejs
 	need npm npm
 	need python3 python3
@@ -100,7 +99,7 @@ check_newest() {
 	export ONCED_NODE_MODULES=$scratch/node/node_modules PATH=$scratch/python/bin:$PATH
 	local code=0
 	go_test -tags e2e -timeout 30m -run '^TestScenarios$' ./e2e/frameworks || code=1
-	node_test node clients/node/test/{errors,patterns}.test.cjs || code=1
+	node_test clients/node/test/{errors,patterns}.test.cjs || code=1
 	return $code
 }
 
@@ -109,25 +108,15 @@ check_newest() {
 check_clients() {
 	local initials
 	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
-	if want_setup npm 'the Node.js client'; then start_part node_test node --test-concurrency 2 clients/node/test/*.test.*js; fi
+	if want_setup npm 'the Node.js client'; then start_part node_test --test-concurrency 2 clients/node/test/*.test.*js; fi
 	if want_setup pip 'the Python client'; then
 		for initials in a-l m-n o-r '!a-r'; do start_part python_test clients/python/tests "test_[$initials]*.py"; done
 	fi
 	wait_parts
 }
 
-# Repeats the tests of the client with the oldest and the newest Node.js.
-check_versions() {
-	local node nodes
-	is_ready npm || skip_check "$(why_not_ready npm)"
-	[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_check 'ONCED_NODE_VERSIONS is not set'
-	IFS=: read -ra nodes <<<"$ONCED_NODE_VERSIONS"
-	for node in "${nodes[@]}"; do start_part node_test "$node" clients/node/test/*.test.*js; done
-	wait_parts
-}
-
 need_java() {
-	need javac default-jdk-headless
+	need javac openjdk
 	need mvn maven
 }
 

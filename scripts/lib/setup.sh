@@ -39,8 +39,8 @@ install_npm() {
 	local inputs
 	need node nodejs
 	need npm npm
-	node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 1000 + +minor < 20019 ? 1 : 0)' ||
-		skip_check "Node.js $(node --version) is too old for the locked packages; install nodejs 20.19 or later"
+	node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' ||
+		skip_check "Node.js $(node --version) is too old for the locked packages; install nodejs 26 or later"
 	inputs=$(node -p '[process.version, process.platform, process.arch].join()' && cat "$source"/package{,-lock}.json) &&
 		install_once "$packages/$2" "$inputs${*:3}" npm_ci "$source" "${@:3}"
 }
@@ -67,8 +67,8 @@ install_pip() {
 	need python3 python3
 	# If python3 belongs to the environment that is about to be replaced, only the target of its link remains.
 	python=$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))') || skip_check "$(absent python3 python3)"
-	"$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-		skip_check "$("$python" --version) is too old for the locked packages; install python3 3.11 or later"
+	"$python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' ||
+		skip_check "$("$python" --version) is too old for the locked packages; install python3 3.15 or later"
 	"$python" -c 'import ensurepip, venv' || skip_check "$(absent "Python's module venv" python3-venv)"
 	inputs=$(echo "$python" && "$python" -VV && cat "$requirements") &&
 		install_once "$packages/$2" "$inputs" pip_install "$python" "$requirements"

@@ -119,17 +119,16 @@ limited() {
 	timeout --foreground --verbose --signal "$1" --kill-after 10 25m "${@:2}"
 }
 
-# node_test NODE ARGUMENT... runs tests with this binary of Node.js.
+# node_test ARGUMENT... runs tests with Node.js.
 node_test() {
-	local version report line code
-	version=$("$1" --version) && report=$(mktemp "$scratch/tap.XXXXXX") || return
-	echo "Node.js $version"
-	limited TERM "$1" --test --test-reporter spec --test-reporter-destination stdout \
-		--test-reporter tap --test-reporter-destination "$report" "${@:2}"
+	local report line code
+	report=$(mktemp "$scratch/tap.XXXXXX") || return
+	limited TERM node --test --test-reporter spec --test-reporter-destination stdout \
+		--test-reporter tap --test-reporter-destination "$report" "$@"
 	code=$?
 	local -r pattern='^ *(not )?ok [0-9]+ - (.*) # (SKIP|TODO) ?(.*)$'
 	while IFS= read -r line; do
-		[[ ! $line =~ $pattern ]] || skip_part "${BASH_REMATCH[2]} (Node.js $version)" "${BASH_REMATCH[4]}"
+		[[ ! $line =~ $pattern ]] || skip_part "${BASH_REMATCH[2]}" "${BASH_REMATCH[4]}"
 	done <"$report"
 	return $code
 }

@@ -1,5 +1,5 @@
 // onced for Node.js services: makes a sensitive HTTP operation happen once, however often the client sends it.
-// One file without dependencies, for Node.js 18 and later. onced.d.cts explains the options.
+// One file without dependencies, for Node.js 26 and later. onced.d.cts explains the options.
 //
 //   const { onced } = require('onced')                             // or: import { onced } from 'onced'
 //

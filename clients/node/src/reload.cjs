@@ -11,7 +11,7 @@ const { callSites } = require('./callers.cjs')
  * @typedef {object} Origin where and when a name was registered
  * @property {string} [file] of the module
  * @property {unknown} [run] identifies one run of a module that Node.js itself has loaded
- * @property {string} [hash] of the module's code; Node.js 18 has none
+ * @property {string} [hash] of the module's code
  * @property {number} [position] in that code
  * @property {boolean} [isPast] The synchronous code around the registration has ended.
  * @property {boolean} isNext

@@ -25,7 +25,7 @@ const hookAdvice = {
   Fastify: 'use Fastify 5, and add the middleware as a hook',
   Hono: 'call client.once in the handler instead',
   Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
-  Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12 with Node.js 20.19 or later',
+  Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12',
 }
 
 /** The files that send the responses of frameworks. The middleware can be in front of one without getting its objects. */

@@ -1,7 +1,7 @@
 // Starts an application with POST /charge for each real framework, so that one test can run against all of them.
 'use strict'
 
-const { isRecentNode, listen, optional } = require('./helper.cjs')
+const { listen, optional } = require('./helper.cjs')
 
 /**
  * @typedef {object} Parts
@@ -50,8 +50,7 @@ function fastify(t, { protect, isGlobal, before, handler, onError }) {
 /** Returns an application of Koa that does not log errors. */
 const newKoa = () => Object.assign(new (optional('koa'))(), { silent: true })
 
-/** Returns a router for Koa. The current version needs Node.js 20. */
-const newRouter = () => new (isRecentNode ? optional('@koa/router').Router : optional('koa-router13'))()
+const newRouter = () => new (optional('@koa/router').Router)()
 
 function koa(t, { protect, isGlobal, before, handler, onError }) {
   const app = newKoa()
@@ -125,11 +124,9 @@ const frameworks = [
   { name: 'Express 4', start: express('express4'), ownError: httpError },
   { name: 'Express 5', start: express('express'), ownError: httpError },
   { name: 'Koa', start: koa, ownError: httpError },
-  ...isRecentNode ? [
-    { name: 'Fastify', start: fastify, ownError: fastifyError },
-    ...nestFrameworks('Nest'),
-    ...nestFrameworks('Nest 12', 'nest12'),
-  ] : [],
+  { name: 'Fastify', start: fastify, ownError: fastifyError },
+  ...nestFrameworks('Nest'),
+  ...nestFrameworks('Nest 12', 'nest12'),
 ]
 
 module.exports = { frameworks, listenFastify, newKoa, newRouter }

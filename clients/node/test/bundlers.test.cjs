@@ -33,23 +33,20 @@ for (const [entry, head] of [['import.mjs', `import all, { ${names} } from 'once
   for (const [format, outfile] of [['esm', 'out.mjs'], ['cjs', 'out.cjs']]) {
     test(`${entry} runs in a bundle with the format ${format}`, withEsbuild, async t => {
       const { build, run } = project(t, {
-        'older.cjs': 'delete process.getBuiltinModule',
         [entry]: `${head}
           const isComplete = Object.entries({ ${names} }).every(([name, value]) => value && all[name] === value)
           new MemoryClient().once('order', () => isComplete).then(console.log)`,
       })
       assert.deepEqual((await build(entry, outfile, { format })).warnings, [])
       assert.equal(await run(outfile), 'true\n')
-      assert.equal(await run('--require', './older.cjs', outfile), 'true\n')
     })
   }
 }
 
 test('the single file runs in a bundle', withEsbuild, async t => {
   const { build, run } = project(t, { 'main.mjs': "import { onced } from './node_modules/onced/onced.cjs'; console.log(typeof onced)" })
-  const [format, outfile] = process.getBuiltinModule ? ['esm', 'out.mjs'] : ['cjs', 'out.cjs']
-  await build('main.mjs', outfile, { format })
-  assert.equal(await run(outfile), 'function\n')
+  await build('main.mjs', 'out.mjs', { format: 'esm' })
+  assert.equal(await run('out.mjs'), 'function\n')
 })
 
 test('import, require, and two bundles get the same exports, and thus the same state', withEsbuild, async t => {

@@ -6,7 +6,7 @@ const { randomUUID } = require('node:crypto')
 const { after, before, test } = require('node:test')
 const { Client, MemoryClient, onced } = require('../onced.cjs')
 const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
-const { charge, finalState, header, isRecentNode, listen, optional, readState, send, startNode, withPackages } = require('./helper.cjs')
+const { charge, finalState, header, listen, optional, readState, send, startNode, withPackages } = require('./helper.cjs')
 
 const log = { warn() {}, error() {} }
 let node, client
@@ -114,11 +114,9 @@ const checkedApps = {
   Koa: (t, middleware, check, handler) => listen(newKoa().use(middleware).use((_, next) => next())
     .use((ctx, next) => check() ? void (ctx.status = check()) : next())
     .use(newRouter().post('/charge', ctx => { ctx.status = handler() }).routes()).callback(), t),
-  ...isRecentNode && {
-    Fastify: (t, middleware, check, handler) => listenFastify(optional('fastify')().post('/charge', {
-      preHandler: [middleware, (_, reply, done) => check() ? reply.code(check()).send() : done()],
-    }, (_, reply) => reply.code(handler()).send()), t),
-  },
+  Fastify: (t, middleware, check, handler) => listenFastify(optional('fastify')().post('/charge', {
+    preHandler: [middleware, (_, reply, done) => check() ? reply.code(check()).send() : done()],
+  }, (_, reply) => reply.code(handler()).send()), t),
 }
 const withLookup = (t, lookup) => protect(t, { lookup, lookupName: randomUUID() })
 

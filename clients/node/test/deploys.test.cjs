@@ -9,7 +9,7 @@ const http = require('node:http')
 const { after, before, describe, it, test } = require('node:test')
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises')
 const { Client, MemoryClient } = require('../onced.cjs')
-const { deferred, isRecentNode, listen, send, startNode, withPackages } = require('./helper.cjs')
+const { deferred, listen, send, startNode, withPackages } = require('./helper.cjs')
 
 const ann = { account: 'ann' }
 const log = { warn() {}, error() {} }
@@ -42,7 +42,7 @@ describe('processes', { concurrency: 8, timeout: 120_000 }, () => {
 
   for (const kind of ['no handler', 'server.close', 'checkout.close', 'Fastify', 'Nest']) {
     const isFramework = /^[A-Z]/.test(kind)
-    for (const work of isFramework && !isRecentNode ? [] : ['a resume', 'a call whose client has left']) {
+    for (const work of ['a resume', 'a call whose client has left']) {
       it(`${kind}: SIGTERM waits for ${work}`, isFramework ? withPackages : {}, async t => {
         const { name, child, said, exited } = start(t, { kind })
         const url = await said('http')

@@ -11,7 +11,7 @@ const { after, before, test } = require('node:test')
 const zlib = require('node:zlib')
 const { Client, onced } = require('../src/index.cjs')
 const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
-const { charge, finalState, isRecentNode, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
+const { charge, finalState, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
 
 let node, client
 before(async () => {
@@ -236,29 +236,27 @@ test('node:http: the outcome of an error is unknown at once, even if the process
   assert.equal(await finalState(client, 'throws'), 'unknown')
 })
 
-if (isRecentNode) {
-  test('Fastify: errors that are sent, and errors after the handler', withPackages, async t => {
-    const app = optional('fastify')()
-    await app.register(optional('@fastify/compress'), { threshold: 0 })
-    app.addHook('onRequest', protect())
-    app.setErrorHandler((error, request, reply) => reply.code(error.statusCode).send({}))
-    app.post('/sent', (request, reply) => { reply.send(foreign(429)) })
-    app.post('/stream', async () => new Readable({ read() { this.destroy(foreign(429)) } }))
-    app.post('/hook', { preSerialization: async (request, reply) => reply.statusCode === 200 ? fail(foreign(429))() : {} }, succeed)
-    app.post('/invalid', { schema: { body: { type: 'object', required: ['card'] } } }, succeed)
-    app.post('/charge', async (request, reply) => {
-      reply.code(201).send(succeed())
-      throw foreign(429)
-    })
-    const service = await listenFastify(app, t)
-    const want = { sent: unknown, stream: unknown, hook: unknown, invalid: stored(400) }
-    for (const [path, outcome] of Object.entries(want)) assert.deepEqual(await outcomeAt(service, `/${path}`), outcome, path)
-    for (let i = 0; i < 2; i++) {
-      const { status, body } = await send(service.url, charge('after-fastify', '{}', { 'Accept-Encoding': 'gzip' }))
-      assert.deepEqual([status, JSON.parse(zlib.gunzipSync(body))], [201, succeed()])
-    }
+test('Fastify: errors that are sent, and errors after the handler', withPackages, async t => {
+  const app = optional('fastify')()
+  await app.register(optional('@fastify/compress'), { threshold: 0 })
+  app.addHook('onRequest', protect())
+  app.setErrorHandler((error, request, reply) => reply.code(error.statusCode).send({}))
+  app.post('/sent', (request, reply) => { reply.send(foreign(429)) })
+  app.post('/stream', async () => new Readable({ read() { this.destroy(foreign(429)) } }))
+  app.post('/hook', { preSerialization: async (request, reply) => reply.statusCode === 200 ? fail(foreign(429))() : {} }, succeed)
+  app.post('/invalid', { schema: { body: { type: 'object', required: ['card'] } } }, succeed)
+  app.post('/charge', async (request, reply) => {
+    reply.code(201).send(succeed())
+    throw foreign(429)
   })
-}
+  const service = await listenFastify(app, t)
+  const want = { sent: unknown, stream: unknown, hook: unknown, invalid: stored(400) }
+  for (const [path, outcome] of Object.entries(want)) assert.deepEqual(await outcomeAt(service, `/${path}`), outcome, path)
+  for (let i = 0; i < 2; i++) {
+    const { status, body } = await send(service.url, charge('after-fastify', '{}', { 'Accept-Encoding': 'gzip' }))
+    assert.deepEqual([status, JSON.parse(zlib.gunzipSync(body))], [201, succeed()])
+  }
+})
 
 for (const { name, start, ownError } of frameworks.filter(({ name }) => name.startsWith('Nest'))) {
   const outcomeWith = async (t, parts) => outcomeAt(await start(t, { protect: protect(), handler: succeed, ...parts }))

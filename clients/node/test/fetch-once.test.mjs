@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import { webcrypto } from 'node:crypto'
 import { createServer } from 'node:http'
 import { once } from 'node:events'
 import { afterEach, beforeEach, describe, test } from 'node:test'
@@ -187,7 +186,6 @@ describe('operationKey', () => {
 
   function browser(storage) {
     globalThis.document = {}
-    globalThis.crypto ??= webcrypto // Browsers have it, but Node.js 18 does not.
     Object.defineProperty(globalThis, 'localStorage', { configurable: true, get: storage })
   }
 

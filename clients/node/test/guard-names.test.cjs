@@ -8,7 +8,7 @@ const { text } = require('node:stream/consumers')
 const { after, before, test } = require('node:test')
 const { Client, onced } = require('../onced.cjs')
 const { listenFastify, newKoa, newRouter } = require('./apps.cjs')
-const { isRecentNode, listen, optional, startNode, withPackages } = require('./helper.cjs')
+const { listen, optional, startNode, withPackages } = require('./helper.cjs')
 
 let node, client
 const errors = []
@@ -22,7 +22,6 @@ after(async () => {
   await node.stop()
 })
 
-const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode && 'not in this run: needs Node.js 20' }
 const labels = (_, { order }) => ({ order })
 const guard = options => onced({ account: 'shared', client, labels, oncePer: 'order', ...options })
 const routes = Object.fromEntries(['pay', 'refund'].map(name => [`POST /orders/:order/${name}`, { labels, oncePer: 'order' }]))
@@ -132,7 +131,7 @@ test('a scope is part of the default name, but not of a given one', withPackages
 })
 
 for (const isGlobal of [false, true]) {
-  test(`Fastify: a ${isGlobal ? 'global hook' : 'route'} under a prefix`, withRecentNode, async t => {
+  test(`Fastify: a ${isGlobal ? 'global hook' : 'route'} under a prefix`, withPackages, async t => {
     const app = optional('fastify')({ routerOptions: { caseSensitive: false, ignoreDuplicateSlashes: true } })
     if (isGlobal) app.addHook('onRequest', guard())
     for (const name of ['pay', 'refund']) {
@@ -142,7 +141,7 @@ for (const isGlobal of [false, true]) {
   })
 }
 
-test('Fastify: a global hook with routes', withRecentNode, async t => {
+test('Fastify: a global hook with routes', withPackages, async t => {
   const app = optional('fastify')({ routerOptions: { useSemicolonDelimiter: true } }).addHook('onRequest', onced({ account: 'shared', client, routes }))
   for (const name of ['pay', 'refund']) app.post(`/orders/:id/${name}`, async () => 'done')
   await checkSpellings(await listenFastify(app, t), payment, '/orders/ORDER/pay', '/orders/ORDER/pay;a=1')
@@ -192,21 +191,21 @@ const prefixed = {
 }
 
 for (const [name, start] of Object.entries(prefixed)) {
-  test(`${name}: routes without the prefix match, and need a name`, withRecentNode, async t => {
+  test(`${name}: routes without the prefix match, and need a name`, withPackages, async t => {
     const path = `/shops/a/orders/${randomUUID()}/pay`
     await checkNeedsName(await start(onced({ account: 'shared', client, routes }), t), path)
     const app = await start(onced({ account: 'shared', client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } }), t)
     assert.deepEqual([await attempt(app, path), await attempt(app, path)], ['payment', 'guard_already_done'])
   })
 
-  test(`${name}: the whole path comes first`, withRecentNode, async t => {
+  test(`${name}: the whole path comes first`, withPackages, async t => {
     const both = { [`POST ${pay}`]: { labels }, [`POST /shops/a${pay}`]: { labels, oncePer: 'order' } }
     const app = await start(onced({ account: 'shared', client, routes: both }), t)
     assert.equal(await attempt(app, `/shops/a/orders/${randomUUID()}/pay`), 'POST /shops/a/orders/{}/pay')
   })
 }
 
-test('Fastify: a template that fits two routes', withRecentNode, async t => {
+test('Fastify: a template that fits two routes', withPackages, async t => {
   const once = onced({ account: 'shared', client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } })
   const addRoute = app => app.post(pay, async () => 'done')
   const [app, path] = [await fastifyWith(addRoute(optional('fastify')().addHook('onRequest', once)), t, addRoute), `/orders/${randomUUID()}/pay`]
@@ -237,18 +236,18 @@ async function startNest(t, platform, configure) {
   return { url: `http://127.0.0.1:${server.address().port}` }
 }
 
-test('Nest: the routes of a controller', withRecentNode, async t => {
+test('Nest: the routes of a controller', withPackages, async t => {
   await checkSpellings(await startNest(t, 'express', (consumer, Orders) => consumer.apply(guard()).forRoutes(Orders)), payment, ...spellings)
 })
 
-test('Nest: templates that are not certain', withRecentNode, async t => {
+test('Nest: templates that are not certain', withPackages, async t => {
   for (const [platform, route] of [['express', ':order'], ['express', { path: '*rest', method: 1 }], ['fastify']]) {
     await checkNeedsName(await startNest(t, platform, (consumer, Orders) => consumer.apply(guard()).forRoutes(route ?? Orders)), '/orders/7/pay')
   }
 })
 
 for (const platform of ['express', 'fastify']) {
-  test(`Nest on ${platform}: routes`, withRecentNode, async t => {
+  test(`Nest on ${platform}: routes`, withPackages, async t => {
     const app = await startNest(t, platform, (consumer, Orders) => consumer.apply(onced({ account: 'shared', client, routes })).forRoutes(Orders))
     await checkSpellings(app, payment, ...platform === 'express' ? spellings : ['/orders/ORDER/pay', '/orders/ORDER/%70ay?a=1'])
   })

@@ -123,9 +123,6 @@ const withPackages = {
   skip: !process.env.ONCED_NODE_MODULES && 'needs the ONCED_NODE_MODULES that scripts/test sets', timeout: 60_000,
 }
 
-/** Whether Fastify and Nest support this version of Node.js. */
-const isRecentNode = parseInt(process.versions.node) >= 20
-
 /** Returns a promise with its function resolve. */
 function deferred() {
   let resolve
@@ -157,6 +154,6 @@ async function finalState(client, key) {
 }
 
 module.exports = {
-  charge, deferred, delayNode, finalState, header, isRecentNode, listen, optional, readState, send, sendAndLeave,
+  charge, deferred, delayNode, finalState, header, listen, optional, readState, send, sendAndLeave,
   startNode, withPackages,
 }

@@ -5,7 +5,6 @@ const assert = require('node:assert/strict')
 const { exec, spawn } = require('node:child_process')
 const { once } = require('node:events')
 const fs = require('node:fs')
-const { isBuiltin } = require('node:module')
 const os = require('node:os')
 const path = require('node:path')
 const readline = require('node:readline')
@@ -13,9 +12,7 @@ const { after, before, describe, it } = require('node:test')
 const { promisify } = require('node:util')
 const { gzipSync } = require('node:zlib')
 const { Client } = require('../onced.cjs')
-const { isRecentNode, listen, optional, startNode, withPackages } = require('./helper.cjs')
-
-const needs = (isMet, version) => ({ ...withPackages, ...!isMet && { skip: `not in this run: needs Node.js ${version}` } })
+const { listen, optional, startNode, withPackages } = require('./helper.cjs')
 
 describe('standard responses', () => {
   let node, client
@@ -51,7 +48,7 @@ describe('standard responses', () => {
     assert.deepEqual([await response.json(), (await client.get('declined')).declined], [true, true])
   })
 
-  it('Hono replays the Response of once, of a named operation, and of a step that fetches', needs(isRecentNode, 20), async t => {
+  it('Hono replays the Response of once, of a named operation, and of a step that fetches', withPackages, async t => {
     let runs = 0
     const provider = await listen((_, res) => {
       res.writeHead(201, { 'content-type': 'application/json', 'content-encoding': 'gzip' }).end(gzipSync(String(++runs)))
@@ -70,7 +67,7 @@ describe('standard responses', () => {
     }
   })
 
-  it('examples/hono finishes after kill -9, without a retry', needs(isBuiltin('node:sqlite'), 22.13), async t => {
+  it('examples/hono finishes after kill -9, without a retry', withPackages, async t => {
     const [root, cwd] = [path.join(__dirname, '../../..'), fs.mkdtempSync(path.join(os.tmpdir(), 'onced-'))]
     t.after(() => fs.rmSync(cwd, { recursive: true }))
     for (const file of ['examples/hono/server.js', 'examples/hono/package.json']) {

@@ -11,7 +11,7 @@ const path = require('node:path')
 const { after, before, test } = require('node:test')
 const { Client, onced } = require('../onced.cjs')
 const { listenFastify, newKoa, newRouter } = require('./apps.cjs')
-const { charge, finalState, isRecentNode, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
+const { charge, finalState, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
 
 let node, client
 before(async () => {
@@ -20,7 +20,7 @@ before(async () => {
 })
 after(() => client.close().then(node.stop))
 
-const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode && 'not in this run: needs Node.js 20', timeout: 300_000 }
+const withMoreTime = { ...withPackages, timeout: 300_000 }
 const [unknown, stored, freed] = [[504, 'unknown'], status => [status, 'completed'], status => [status, 'key_not_found']]
 const fail = () => { throw Object.assign(new Error('the second call failed'), { statusCode: 429, status: 429 }) }
 
@@ -66,14 +66,14 @@ async function startProcess(t, file, ...args) {
 const thrown = { '/a?throws=429': unknown, '/a?throws=401': unknown, '/a?throws=402': stored(402), '/a?throws=429&outcome=not-executed': freed(429) }
 
 for (const args of [['express'], ['fastify', 'global']]) {
-  test(`Nest 12 on ${args[0]}, in an ES module`, withRecentNode, async t => {
+  test(`Nest 12 on ${args[0]}, in an ES module`, withMoreTime, async t => {
     const app = await startProcess(t, nestProject(t, 'nest12'), ...args)
     await checkOutcomes(app, { '/a?login=1': freed(401), ...thrown, '/a?returns=429': freed(429) })
     assert.deepEqual(await app.warned(), [])
   })
 }
 
-test('Nest 12, if the program and the creator of the middleware find another copy of Nest', withRecentNode, async t => {
+test('Nest 12, if the program and the creator of the middleware find another copy of Nest', withMoreTime, async t => {
   const launcher = path.join(nestProject(t, 'nest12'), '../../launcher.mjs')
   fs.writeFileSync(launcher, "import './app/nest-app.mjs'")
   const at = file => path.join(launcher, '..', file)
@@ -86,7 +86,7 @@ test('Nest 12, if the program and the creator of the middleware find another cop
 })
 
 for (const workspace of ['', 'nest12']) {
-  test(`${workspace ? 'Nest 12' : 'Nest'} in a minified bundle, beside its packages`, withRecentNode, async t => {
+  test(`${workspace ? 'Nest 12' : 'Nest'} in a minified bundle, beside its packages`, withMoreTime, async t => {
     const file = nestProject(t, workspace)
     const outfile = path.join(file, '../bundle.cjs')
     const external = ['@nestjs/microservices', '@nestjs/websockets', '@fastify/static', '@fastify/view', 'class-*', 'file-type']
@@ -140,7 +140,7 @@ test('a version of Express with other methods', withPackages, async t => {
   newCopy('express')
 })
 
-test('Fastify with the middleware in @fastify/middie, and an error handler in a plugin', withRecentNode, async t => {
+test('Fastify with the middleware in @fastify/middie, and an error handler in a plugin', withMoreTime, async t => {
   const [middleware, warned] = protect(t)
   const app = await optional('fastify')().register(optional('@fastify/middie'))
   app.use(middleware).register(async plugin => {
@@ -152,7 +152,7 @@ test('Fastify with the middleware in @fastify/middie, and an error handler in a 
   assert.deepEqual(warned(), [])
 })
 
-test('Fastify behind a middleware for node:http: the errors of a handler are seen', withRecentNode, async t => {
+test('Fastify behind a middleware for node:http: the errors of a handler are seen', withMoreTime, async t => {
   const [middleware, warned] = protect(t)
   const { routing } = await optional('fastify')().post('/throws', fail).post('/returns', (request, reply) => reply.code(429).send({})).ready()
   await checkOutcomes(await listen((req, res) => middleware(req, res, () => routing(req, res)), t), { '/throws': unknown, '/returns': freed(429) })
@@ -227,7 +227,7 @@ const listeners = {
 }
 
 for (const [name, listenerOf] of Object.entries(listeners)) {
-  test(`${name} behind a middleware for node:http`, withRecentNode, async t => {
+  test(`${name} behind a middleware for node:http`, withMoreTime, async t => {
     const listener = await listenerOf(url => {
       const [status, outcome] = url.split('?')[1].split('&')
       return optional('http-errors')(Number(status), { headers: outcome ? { 'Onced-Outcome': outcome } : {} })

@@ -8,7 +8,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { test } = require('node:test')
 const { promisify } = require('node:util')
-const { isRecentNode, withPackages } = require('./helper.cjs')
+const { withPackages } = require('./helper.cjs')
 
 const heads = {
   'app.cjs': `const { MemoryClient, onced } = require('./onced.cjs')
@@ -25,11 +25,10 @@ const routers = {
   'a nested router': "new Router().use('/api', new Router().use(login, protect).post('/charge', charge).routes())",
   'a wrapper': "new Router({ prefix: '/api' }).use(login, (ctx, next) => protect(ctx, next)).post('/charge', charge)",
 }
-const options = { ...withPackages, skip: withPackages.skip || !(isRecentNode && process.features.require_module) && 'not in this run: needs Node.js 20.19' }
 
 for (const [file, head] of Object.entries(heads)) {
   for (const [name, router] of Object.entries(routers)) {
-    test(`${file}: another case of the path is protected with ${name}`, options, async t => {
+    test(`${file}: another case of the path is protected with ${name}`, withPackages, async t => {
       const cwd = fs.mkdtempSync(path.join(os.tmpdir(), 'onced-'))
       t.after(() => fs.rmSync(cwd, { recursive: true }))
       fs.symlinkSync(path.resolve(process.env.ONCED_NODE_MODULES), path.join(cwd, 'node_modules'))

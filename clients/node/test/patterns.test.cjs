@@ -9,9 +9,8 @@ const { test } = require('node:test')
 const { promisify } = require('node:util')
 const { MemoryClient, onced } = require('../onced.cjs')
 const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
-const { charge, deferred, header, isRecentNode, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
+const { charge, deferred, header, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
 
-const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode && 'not in this run: needs Node.js 20' }
 const labels = () => ({ order: randomUUID() })
 const guarded = { labels, oncePer: { label: 'order', name: 'payment' } }
 const end = (req, res) => res.end()
@@ -93,13 +92,13 @@ const applications = {
 }
 
 for (const [name, start] of Object.entries(applications)) {
-  test(`${name}: a correct pattern is silent`, withRecentNode, async t => {
+  test(`${name}: a correct pattern is silent`, withPackages, async t => {
     const [middleware, warned] = protect(t, ['POST /shop/orders/:order/pay'])
     await visit(await start(middleware, t), 'GET /', 'POST /shop/orders/7/note', 'POST /gifts/shop/orders/7/pay', 'POST /orders/7/pay', 'POST /shop/orders/7/pay')
     assert.deepEqual(warned, [])
   })
 
-  test(`${name}: a typo and a wrong prefix are logged`, withRecentNode, async t => {
+  test(`${name}: a typo and a wrong prefix are logged`, withPackages, async t => {
     for (const pattern of ['POST /shop/order/:order/pay', 'POST /shop/odrers/:order/pay', 'POST /api/shop/orders/:order/pay']) {
       const [middleware, warned] = protect(t, [pattern])
       await visit(await start(middleware, t), 'POST /shop/orders/7/pay')
@@ -109,7 +108,7 @@ for (const [name, start] of Object.entries(applications)) {
 }
 
 for (const name of ['express4, routers', 'express, routers', 'Fastify, plugins', 'Koa, routers']) {
-  test(`${name}: a health check is enough`, withRecentNode, async t => {
+  test(`${name}: a health check is enough`, withPackages, async t => {
     const [middleware, warned] = protect(t, ['POST /shop/orders/:order/charge'])
     await visit(await applications[name](middleware, t), 'GET /')
     assert.deepEqual(warned, ['POST /shop/orders/:order/charge'])
@@ -132,7 +131,7 @@ test('a request without a pattern is protected, and a pattern without a guard is
   assert.deepEqual(warned, [])
 })
 
-test('a warning is reported at once, repeated after a refusal, and withdrawn if its pattern matches', withRecentNode, async t => {
+test('a warning is reported at once, repeated after a refusal, and withdrawn if its pattern matches', withPackages, async t => {
   const reports = []
   const client = Object.assign(new MemoryClient(), {
     async reportMistakes({ warnings }) {
@@ -185,7 +184,7 @@ const routers = {
   Koa: (add, t) => listen(newKoa().use(add(newRouter(), done).routes()).callback(), t),
 }
 for (const [name, start] of Object.entries(routers)) {
-  test(`${name}: a guard on a GET route is logged once`, withRecentNode, async t => {
+  test(`${name}: a guard on a GET route is logged once`, withPackages, async t => {
     for (const [where, options, add, want] of [
       ['a GET route', guarded, once => (router, handler) => router.get('/return', once, handler), 1],
       ['also its POST', guarded, once => (router, handler) => router.post('/return', once, handler).get('/return', once, handler), 1],

@@ -11,7 +11,7 @@ const zlib = require('node:zlib')
 const { Client, onced } = require('../src/index.cjs')
 const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
 const {
-  charge, deferred, finalState, header, isRecentNode, listen, optional, send, sendAndLeave, startNode, withPackages,
+  charge, deferred, finalState, header, listen, optional, send, sendAndLeave, startNode, withPackages,
 } = require('./helper.cjs')
 
 let node, client
@@ -238,93 +238,91 @@ test('koa-mount: a replay without an owner is sent only if its record has been c
   assert.equal(await request('checked', '/charges'), '503 unavailable')
 })
 
-if (isRecentNode) {
-  test('Fastify: headers of earlier hooks, streams, and the route', withPackages, async t => {
-    let runs = 0
-    const app = optional('fastify')()
-    app.addHook('onRequest', async (request, reply) => { reply.header('X-Cors', '1') })
-    app.post('/:kind', { preHandler: protect() }, async ({ params, body }) => {
-      runs++
-      return params.kind === 'stream' ? Readable.from([JSON.stringify(body)]) : body
-    })
-    const { url } = await listenFastify(app, t)
-    for (const path of ['/json', '/stream']) {
-      for (const want of ['200 false', '200 true']) {
-        const response = await send(url, { ...charge(path), path })
-        assert.deepEqual([summary(response), header(response, 'X-Cors'), String(response.body)], [want, '1', '{"amount":1}'])
-      }
-      assert.equal((await send(url, { ...charge(path, '{"amount":2}'), path })).status, 409)
-    }
-    assert.deepEqual([runs, (await client.get('/json')).route], [2, 'POST /:kind'])
+test('Fastify: headers of earlier hooks, streams, and the route', withPackages, async t => {
+  let runs = 0
+  const app = optional('fastify')()
+  app.addHook('onRequest', async (request, reply) => { reply.header('X-Cors', '1') })
+  app.post('/:kind', { preHandler: protect() }, async ({ params, body }) => {
+    runs++
+    return params.kind === 'stream' ? Readable.from([JSON.stringify(body)]) : body
   })
+  const { url } = await listenFastify(app, t)
+  for (const path of ['/json', '/stream']) {
+    for (const want of ['200 false', '200 true']) {
+      const response = await send(url, { ...charge(path), path })
+      assert.deepEqual([summary(response), header(response, 'X-Cors'), String(response.body)], [want, '1', '{"amount":1}'])
+    }
+    assert.equal((await send(url, { ...charge(path, '{"amount":2}'), path })).status, 409)
+  }
+  assert.deepEqual([runs, (await client.get('/json')).route], [2, 'POST /:kind'])
+})
 
-  test('Fastify: inject', withPackages, async () => {
-    const app = optional('fastify')().post('/', { preHandler: protect() }, async ({ body }) => body)
-    for (const replayed of ['false', 'true']) {
-      const { headers, body } = await app.inject({ method: 'POST', url: '/', headers: { 'Idempotency-Key': 'inject' }, body: [1] })
-      assert.deepEqual([headers['idempotency-replayed'], body], [replayed, '[1]'])
-    }
-  })
+test('Fastify: inject', withPackages, async () => {
+  const app = optional('fastify')().post('/', { preHandler: protect() }, async ({ body }) => body)
+  for (const replayed of ['false', 'true']) {
+    const { headers, body } = await app.inject({ method: 'POST', url: '/', headers: { 'Idempotency-Key': 'inject' }, body: [1] })
+    assert.deepEqual([headers['idempotency-replayed'], body], [replayed, '[1]'])
+  }
+})
 
-  test('Fastify: uploads and JSON with @fastify/multipart', withPackages, async t => {
-    const sizeOfParts = async request => {
-      let size
-      for await (const part of request.parts()) if (part.file) size = (await part.toBuffer()).length
-      return size
-    }
-    async function onFile(part) { // sends the file elsewhere
-      this.size = (await text(part.file)).length
-    }
-    const save = async request => {
-      if (request.isMultipart()) request.size = (await request.saveRequestFiles()).files[0].file.bytesRead
-    }
-    const variants = {
-      'request.file': [{}, async request => (await (await request.file()).toBuffer()).length],
-      'request.parts': [{}, sizeOfParts],
-      saveRequestFiles: [{}, ({ size }) => size, save],
-      attachFieldsToBody: [{ attachFieldsToBody: true }, async ({ body }) => (await body.receipt.toBuffer()).length],
-      keyValues: [{ attachFieldsToBody: 'keyValues' }, ({ body }) => body.receipt.length],
-      'attachFieldsToBody with onFile': [{ attachFieldsToBody: true, onFile }, ({ size }) => size],
-      'keyValues with onFile': [{ attachFieldsToBody: 'keyValues', onFile }, ({ size }) => size],
-    }
-    for (const hook of ['preHandler', 'onRequest']) {
-      for (const [title, [options, sizeOf, preValidation]] of Object.entries(variants)) {
-        const app = optional('fastify')()
-        await app.register(optional('@fastify/multipart'), { ...options })
-        app.post('/charge', { preValidation, [hook]: protect() }, async request => request.isMultipart() ? sizeOf(request) : 0)
-        const { url } = await listenFastify(app, t)
-        await checkUploads(url, `${title}, ${hook}`)
-        const key = randomUUID()
-        const responses = [await send(url, charge(key)), await send(url, charge(key)), await send(url, charge(key, '{}'))]
-        assert.deepEqual(responses.map(summary), ['200 false', '200 true', '409 idempotency_conflict'])
-      }
-    }
-  })
-
-  test('Fastify: requests that @fastify/compress decompresses', withPackages, async t => {
-    for (const hook of ['preHandler', 'onRequest']) {
+test('Fastify: uploads and JSON with @fastify/multipart', withPackages, async t => {
+  const sizeOfParts = async request => {
+    let size
+    for await (const part of request.parts()) if (part.file) size = (await part.toBuffer()).length
+    return size
+  }
+  async function onFile(part) { // sends the file elsewhere
+    this.size = (await text(part.file)).length
+  }
+  const save = async request => {
+    if (request.isMultipart()) request.size = (await request.saveRequestFiles()).files[0].file.bytesRead
+  }
+  const variants = {
+    'request.file': [{}, async request => (await (await request.file()).toBuffer()).length],
+    'request.parts': [{}, sizeOfParts],
+    saveRequestFiles: [{}, ({ size }) => size, save],
+    attachFieldsToBody: [{ attachFieldsToBody: true }, async ({ body }) => (await body.receipt.toBuffer()).length],
+    keyValues: [{ attachFieldsToBody: 'keyValues' }, ({ body }) => body.receipt.length],
+    'attachFieldsToBody with onFile': [{ attachFieldsToBody: true, onFile }, ({ size }) => size],
+    'keyValues with onFile': [{ attachFieldsToBody: 'keyValues', onFile }, ({ size }) => size],
+  }
+  for (const hook of ['preHandler', 'onRequest']) {
+    for (const [title, [options, sizeOf, preValidation]] of Object.entries(variants)) {
       const app = optional('fastify')()
-      await app.register(optional('@fastify/compress'))
-      await app.register(optional('@fastify/multipart'))
-      app.post('/charge', { [hook]: protect() }, async ({ body }) => body)
+      await app.register(optional('@fastify/multipart'), { ...options })
+      app.post('/charge', { preValidation, [hook]: protect() }, async request => request.isMultipart() ? sizeOf(request) : 0)
       const { url } = await listenFastify(app, t)
-      const request = body => send(url, charge(`gzip-${hook}`, zlib.gzipSync(body), { 'Content-Encoding': 'gzip' }))
-      const responses = [await request('{"amount":1}'), await request('{"amount":1}'), await request('{"amount":2}')]
+      await checkUploads(url, `${title}, ${hook}`)
+      const key = randomUUID()
+      const responses = [await send(url, charge(key)), await send(url, charge(key)), await send(url, charge(key, '{}'))]
       assert.deepEqual(responses.map(summary), ['200 false', '200 true', '409 idempotency_conflict'])
-      assert.equal(String(responses[1].body), '{"amount":1}')
     }
-  })
+  }
+})
 
-  test('Nest: a handler that returns an Observable continues after a disconnect', withPackages, async t => {
-    const [started, charged] = [deferred(), deferred()]
-    const handler = () => optional('rxjs').defer(() => {
-      started.resolve()
-      return charged
-    })
-    const service = await frameworks.find(({ name }) => name === 'Nest').start(t, { protect: protect(), handler })
-    await sendAndLeave(service, charge('observable'), started)
-    charged.resolve('charged')
-    await finalState(client, 'observable')
-    assert.equal((await client.get('observable')).response.body, 'charged')
+test('Fastify: requests that @fastify/compress decompresses', withPackages, async t => {
+  for (const hook of ['preHandler', 'onRequest']) {
+    const app = optional('fastify')()
+    await app.register(optional('@fastify/compress'))
+    await app.register(optional('@fastify/multipart'))
+    app.post('/charge', { [hook]: protect() }, async ({ body }) => body)
+    const { url } = await listenFastify(app, t)
+    const request = body => send(url, charge(`gzip-${hook}`, zlib.gzipSync(body), { 'Content-Encoding': 'gzip' }))
+    const responses = [await request('{"amount":1}'), await request('{"amount":1}'), await request('{"amount":2}')]
+    assert.deepEqual(responses.map(summary), ['200 false', '200 true', '409 idempotency_conflict'])
+    assert.equal(String(responses[1].body), '{"amount":1}')
+  }
+})
+
+test('Nest: a handler that returns an Observable continues after a disconnect', withPackages, async t => {
+  const [started, charged] = [deferred(), deferred()]
+  const handler = () => optional('rxjs').defer(() => {
+    started.resolve()
+    return charged
   })
-}
+  const service = await frameworks.find(({ name }) => name === 'Nest').start(t, { protect: protect(), handler })
+  await sendAndLeave(service, charge('observable'), started)
+  charged.resolve('charged')
+  await finalState(client, 'observable')
+  assert.equal((await client.get('observable')).response.body, 'charged')
+})

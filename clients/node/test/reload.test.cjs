@@ -58,7 +58,7 @@ for (const extension of Object.keys(loaders)) {
 
   test(`${extension}: other duplicates are refused`, async t => {
     const define = 'shop.define(() => 1);'
-    const hasAwait = extension === 'mjs' || extension === 'js' && parseInt(process.versions.node) > 18
+    const hasAwait = extension === 'mjs' || extension === 'js'
     for (const code of [
       define + define, `for (const n of [1, 2]) ${define}`, hasAwait && `${define} await 0; ${define}`,
       extension === 'mjs' && `for (const n of [1, 2]) await ${define}`,

@@ -9,9 +9,8 @@ const { Client, MemoryClient, onced } = require('../onced.cjs')
 const otherCopy = require('../src/index.cjs')
 const { RequestNames } = require('../src/names.cjs')
 const { listenFastify, newKoa, newRouter } = require('./apps.cjs')
-const { charge, deferred, isRecentNode, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
+const { charge, deferred, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
 
-const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode && 'not in this run: needs Node.js 20' }
 const pattern = 'POST /orders/:id/pay'
 const guardOf = pattern => ({ routes: { [pattern]: { labels: (req, { id }) => ({ id }), oncePer: { label: 'id', name: 'payment' } } } })
 const end = (req, res) => res.end()
@@ -49,7 +48,7 @@ const mistakes = {
 
 for (const [name, start] of Object.entries(mistakes)) {
   for (const paths of [['/orders/7/pay?a', '/carts', '/orders/8/pay'], ['/carts', '/orders/7/pay']]) {
-    test(`${name}: the request and its pattern are logged once, beginning with ${paths[0]}`, withRecentNode, async t => {
+    test(`${name}: the request and its pattern are logged once, beginning with ${paths[0]}`, withPackages, async t => {
       const [middleware, warned] = protect(t, guardOf(pattern))
       const service = await start(middleware, t)
       for (const path of paths) await post(service, path)
@@ -58,7 +57,7 @@ for (const [name, start] of Object.entries(mistakes)) {
   }
 }
 
-test('the list of routes does not withdraw the warning about a pattern that a request has missed', withRecentNode, async t => {
+test('the list of routes does not withdraw the warning about a pattern that a request has missed', withPackages, async t => {
   const reports = []
   const client = Object.assign(new MemoryClient(), { reportMistakes: async report => reports.push(report) > 0 })
   const [middleware] = protect(t, { ...guardOf(pattern), client })
@@ -137,7 +136,7 @@ test('a log that throws does not reach the application', async t => {
   assert.equal(warn.mock.callCount(), 1)
 })
 
-test('counts are kept until a node accepts them', withRecentNode, async t => {
+test('counts are kept until a node accepts them', withPackages, async t => {
   const reports = []
   protect(t, { client: Object.assign(new MemoryClient(), { reportMistakes: async report => reports.push(report) > 1 }) })
   const service = await listen(end, t)

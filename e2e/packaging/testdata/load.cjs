@@ -10,7 +10,7 @@ async function main() {
 
   const { fetchOnce } = await import('onced/fetch-once')
   assert.equal(typeof fetchOnce, 'function')
-  if (process.features.require_module) assert.equal(require('onced/fetch-once').fetchOnce, fetchOnce)
+  assert.equal(require('onced/fetch-once').fetchOnce, fetchOnce)
 
   console.log(require('./node_modules/onced/package.json').license)
 }

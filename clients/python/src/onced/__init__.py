@@ -1,6 +1,6 @@
 """Makes sensitive operations, such as payments, happen once, no matter how often a request is repeated.
 
-This file needs an onced cluster and Python 3.9 or later, and nothing else. Copy it into your project, and
+This file needs an onced cluster and Python 3.15 or later, and nothing else. Copy it into your project, and
 list the requests that must run once:
 
     app.add_middleware(onced.ASGIMiddleware, protect=["POST /charge"], account=get_account)  # FastAPI, Starlette

@@ -9,8 +9,7 @@ const jwt = require('koa-jwt')
 const mount = require('koa-mount')
 const { address, charge, closeOnSignal, hasAmount, protect, protectByID, secret } = require('./common.cjs')
 
-// The current router needs Node.js 20.
-const Router = parseInt(process.versions.node) < 20 ? require('koa-router13') : require('@koa/router').Router
+const { Router } = require('@koa/router')
 
 const authenticate = jwt({ secret, algorithms: ['HS256'] })
 const once = protect(ctx => ctx.state.user?.sub)
