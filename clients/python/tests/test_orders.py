@@ -381,17 +381,31 @@ class Flask(Middleware, Case):
 
 
 class FastAPI(Middleware, Case):
+    def endpoint(self):
+        import fastapi
+        return fastapi.Response(*self.handle())
+
     def serve(self, *layers):
         import fastapi.testclient
         app = fastapi.FastAPI()
-        app.post("/{path:path}")(lambda: fastapi.Response(*self.handle()))
+        app.post("/{path:path}")(self.endpoint)
         app.add_exception_handler(KeyError, lambda *_: fastapi.Response("", 400))
         for options in layers:
             app.add_middleware(onced.ASGIMiddleware, **options)
         self.shop = fastapi.testclient.TestClient(app, raise_server_exceptions=False)
 
     def has_given_up(self):
-        return self.runs[0].outcome
+        return True  # anyio delays a cancellation until the thread has ended.
+
+    def test_abandoned_thread_holds_its_order(self):
+        import anyio.to_thread
+        in_thread = self.endpoint
+
+        async def endpoint():
+            return await anyio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
+
+        self.endpoint, self.has_given_up = endpoint, lambda: self.runs[0].outcome
+        self.test_handler_holds_its_order_after_the_timeout()
 
     def test_lookup_runs_in_the_loop_of_the_request(self):
         async def order(_):
