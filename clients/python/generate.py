@@ -45,7 +45,8 @@ class Module:
             if isinstance(node, ast.ImportFrom) and node.level:
                 raise ValueError(f"{path} imports .{node.module} below its top; move the import up")
         symbols = symtable.symtable(self.code, str(path), "exec").get_symbols()
-        self.names = [symbol.get_name() for symbol in symbols if symbol.is_assigned() or symbol.is_imported()]
+        self.names = [symbol.get_name() for symbol in symbols
+                      if symbol.is_assigned() and not symbol.is_comp_iter() or symbol.is_imported()]
 
     def read_import(self, statement: ast.stmt) -> bool:
         """Notes what a statement imports. Reports whether it is an import."""

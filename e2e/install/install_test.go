@@ -17,8 +17,7 @@ import (
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
 	requireDocker(t)
-	testenv.Programs(t, "npm")
-	requireModule(t, "ensurepip", "python3-venv")
+	testenv.Programs(t, "npm", "python3")
 	s := newSite(t)
 	s.payWithImage(s.installClients())
 	m := s.boot("single")

@@ -167,7 +167,8 @@ check_install() {
 	need_docker_network
 	need_root 'to create a Debian system in a temporary directory'
 	need npm npm
-	need_debian debootstrap python3-venv
+	need python3 python3
+	need_debian debootstrap
 	run_suite
 }
 

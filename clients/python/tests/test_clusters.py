@@ -73,7 +73,7 @@ def run_case(file, case):
         results = []
         for i, step in enumerate(case["steps"]):
             accepted, code = [], None
-            for server, backends in zip(servers, step["nodes"]):
+            for server, backends in zip(servers, step["nodes"], strict=True):
                 server.file, server.accepted, server.backends = file, accepted, itertools.cycle(backends)
                 server.probed = False
             ends_itself = step["cluster"] or (i == 0 and any(step["nodes"]))

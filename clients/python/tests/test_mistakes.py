@@ -73,7 +73,7 @@ class Patterns(Base):
 
     def test_literals(self):
         literals = "/jobs:cancel", "/Items(1)", "/$batch", "/items[0]"
-        for pattern, path in ("/%3Aid", "/:id"), *zip(literals, literals):
+        for pattern, path in ("/%3Aid", "/:id"), *zip(literals, literals, strict=True):
             with self.subTest(pattern):
                 self.assertEqual((self.runs(pattern, path), self.runs(pattern, "/jobs:start")), (1, 2))
 

@@ -297,20 +297,20 @@ class Results(Case):
         self.assertEqual(raised.exception.code, "response_not_kept")
 
     def test_not_stored(self):
-        for (result, name), key in zip(self.emptied(), self.keys):
+        for (result, name), key in zip(self.emptied(), self.keys, strict=False):
             with self.subTest(type(result)), self.assertLogs(self.client.log) as logs:
                 self.assertIs(self.client.once(key, mock.Mock(return_value=result)), result)
                 self.assertRegex(logs.output[0], f"'{name}'.*session.refresh")
                 self.check_not_kept(lambda key=key: self.client.once(key, self.fail))
 
     def test_stored(self):
-        for result, key in zip([*self.complete(), Envelope.model_construct()], self.keys):
+        for result, key in zip([*self.complete(), Envelope.model_construct()], self.keys, strict=False):
             with self.subTest(type(result)), self.assertNoLogs(self.client.log):
                 self.assertEqual(self.client.once(key, mock.Mock(return_value=result)), self.client.once(key, self.fail))
 
     def test_stored_with_a_warning(self):
         omitting = [self.deferred(Serialized), self.deferred(Overridden)]
-        for (result, name), key in zip([*self.incomplete(), *((row, "note") for row in omitting)], self.keys):
+        for (result, name), key in zip([*self.incomplete(), *((row, "note") for row in omitting)], self.keys, strict=False):
             self.warned.clear()
             with self.subTest(name, kind=type(result)), self.assertLogs(self.client.log) as logs:
                 first = self.client.once(key, mock.Mock(return_value=result))

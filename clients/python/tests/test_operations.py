@@ -148,7 +148,7 @@ class Cases:
         cases = [(client, case) for case in self.cases if case.get("only", kind) == kind for client in clients]
         with ThreadPoolExecutor(len(cases)) as pool:
             results = list(pool.map(lambda pair: Case(pair[0]).run(pair[1]), cases))
-        for (client, case), checks in zip(cases, results):
+        for (client, case), checks in zip(cases, results, strict=True):
             with self.subTest(case["name"], client=type(client).__name__):
                 self.assertEqual([got for got, _ in checks], [want for _, want in checks])
 

@@ -93,7 +93,7 @@ class Stub(unittest.TestCase):
     def test_has_only_attributes_that_exist(self):
         found = [onced.Client(), onced.OncedError("unavailable", ""), onced.Request({}, [], "POST", "", "/", "/", "")]
         onced.MemoryClient().once("key", found.append, steps=True)
-        for name, value in zip(["Client", "OncedError", "Request", "Operation"], found):
+        for name, value in zip(["Client", "OncedError", "Request", "Operation"], found, strict=True):
             self.assertEqual({member for member in members(name) if not hasattr(value, member)}, set(), name)
 
     def test_has_the_real_options(self):

@@ -211,7 +211,7 @@ class Flask(Common, Service):
         patterns = self.logged("matches no pattern")
         self.assertEqual((len(patterns), patterns[1]), (len(paths), "POST /orders/{id}/pay"))
         self.assertIn(patterns[1], reports_of(self.client).unmatched)
-        for path, pattern in zip(paths, patterns):
+        for path, pattern in zip(paths, patterns, strict=True):
             self.assertEqual(post(self.serve_all_paths([pattern]), path).headers["Idempotency-Replayed"], "false")
 
     def test_names_are_limited(self):
