@@ -15,14 +15,17 @@ var oncePerCurrency = gateway.Route{
 	OncePer: &gateway.Guard{Label: "order", AcrossAccounts: true},
 }
 
-// expectRefusal sends a payment, and verifies its error. The library for Go retries none of them, but others follow
-// Stripe-Should-Retry.
+// expectRefusal sends a payment, and verifies its error. The library must follow Stripe-Should-Retry.
 func (w *testClient) expectRefusal(client *stripe.Client, code onced.Code, kind stripe.ErrorType, shouldRetry string) {
 	w.t.Helper()
 	w.sent.Store(0)
+	sends := 1
+	if shouldRetry == "true" {
+		sends = 3
+	}
 	_, err := createWith(client, "", 1299)
 	if got := stripeError(w.t, err); string(got.Code) != string(code) || got.Type != kind || got.HTTPStatusCode != 409 ||
-		got.LastResponse.Header.Get("Stripe-Should-Retry") != shouldRetry || w.sent.Load() != 1 {
+		got.LastResponse.Header.Get("Stripe-Should-Retry") != shouldRetry || int(w.sent.Load()) != sends {
 		w.t.Errorf("the client returned %v with %v after %d requests, want %s", err, got.LastResponse.Header, w.sent.Load(), code)
 	}
 }

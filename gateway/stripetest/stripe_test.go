@@ -155,10 +155,12 @@ func TestReplayedServerError(t *testing.T) {
 // TestReplayedErrorPage verifies that the client's retries receive the stored error page of a proxy.
 func TestReplayedErrorPage(t *testing.T) {
 	w := start(t)
-	if _, err := w.create("order-1", amountBrokenPage); err == nil {
-		t.Fatal("got no error")
+	for range 3 {
+		if _, err := w.create("order-1", amountBrokenPage); err == nil || !strings.Contains(err.Error(), "Bad Gateway") {
+			t.Fatalf("got the error %v", err)
+		}
 	}
-	if w.sent.Load() != 3 {
+	if w.sent.Load() != 3 { // The library repeats no stored response by itself.
 		t.Fatalf("the client sent %d requests", w.sent.Load())
 	}
 	w.expect(1, 0)
