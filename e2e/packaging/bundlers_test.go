@@ -52,12 +52,16 @@ func TestBundlers(t *testing.T) {
 			probes := 0
 			for _, way := range []string{"air", "sea"} {
 				source = "// Each edit also moves the registration.\n" + source
-				s.write(t, "edited", strings.Replace(source, "by mail", "by "+way, 1))
-				s.run(t, "mv edited checkout.mjs")
 				shop.waitFor("the new function", func() bool {
 					probes++
 					order := "probe" + strconv.Itoa(probes)
-					return shop.post("pay", order, order) == "by "+way
+					if shop.post("pay", order, order) == "by "+way {
+						return true
+					}
+					// Vite misses an edit that comes within 50 ms of the last one, so this saves it again.
+					s.write(t, "edited", strings.Replace(source, "by mail", "by "+way, 1))
+					s.run(t, "mv edited checkout.mjs")
+					return false
 				})
 				shop.payOnce(way, "by "+way)
 			}
