@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -16,12 +17,17 @@ import (
 )
 
 // installPip installs testdata/NAME/requirements.txt into a virtual environment, and returns the path of its Python.
+// A shop that needs an older Python names it in testdata/NAME/.python-version.
 func installPip(t *testing.T, name string) string {
 	t.Helper()
-	testenv.Python(t, "ensurepip", "venv")
+	python := "python3"
+	if version, err := os.ReadFile(filepath.Join("testdata", name, ".python-version")); err == nil {
+		python = "python" + strings.TrimSpace(string(version))
+	}
+	testenv.Programs(t, python)
 	requirements := filepath.Join("testdata", name, "requirements.txt")
-	dir := cached(t, name, run(t, "", nil, "python3", "-VV")+readFile(t, requirements), func(dir string) {
-		run(t, "", nil, "python3", "-m", "venv", dir)
+	dir := cached(t, name, run(t, "", nil, python, "-VV")+readFile(t, requirements), func(dir string) {
+		run(t, "", nil, python, "-m", "venv", dir)
 		run(t, "", nil, filepath.Join(dir, "bin", "pip"), "install", "--disable-pip-version-check", "--requirement", requirements)
 	})
 	return filepath.Join(dir, "bin", "python3")

@@ -26,7 +26,8 @@ type vendure struct {
 func startVendure(t *testing.T) *vendure {
 	modules, dir := installNpm(t, "vendure"), t.TempDir()
 	run(t, "", nil, "node", filepath.Join(modules, ".bin", "tsc"), "--noCheck", "--target", "es2019", "--module", "commonjs",
-		"--experimentalDecorators", "--emitDecoratorMetadata", "--outDir", dir, inRepository(t, "examples/vendure/plugin.ts"))
+		"--experimentalDecorators", "--emitDecoratorMetadata", "--outDir", dir,
+		"--rootDir", inRepository(t, "examples/vendure"), inRepository(t, "examples/vendure/plugin.ts"))
 	run(t, "", nil, "cp", "testdata/vendure/server.cjs", dir)
 	must(t, os.Symlink(inRepository(t, "clients/node"), filepath.Join(dir, "onced")))
 	v := &vendure{provider: startProvider(t), onced: startOnced(t, 1, nil), database: "postgres://shop@" + postgres.Start(t, nil) + "/postgres"}
