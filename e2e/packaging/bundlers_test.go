@@ -58,7 +58,7 @@ func TestBundlers(t *testing.T) {
 					if shop.post("pay", order, order) == "by "+way {
 						return true
 					}
-					// Vite misses an edit that comes within 50 ms of the last one, so this saves it again.
+					// Save the edit until it takes effect, because Vite ignores a change within 50 ms of the previous one.
 					s.write(t, "edited", strings.Replace(source, "by mail", "by "+way, 1))
 					s.run(t, "mv edited checkout.mjs")
 					return false
