@@ -228,10 +228,8 @@ func (g *Gateway) warn(cfg *activeConfig) {
 			g.Logger.Warn("gateway: lookup_after is as short as the timeout: set it to how long a request can wait and run in "+
 				"your service under overload, or a retry can run twice", "route", r.Match)
 		case s.Policies[i].CanProbe():
-		case r.Probe != "": // Only its old name does not imply the policy.
-			g.Logger.Warn("gateway: probe, the old name of lookup, has no effect without on_unknown: lookup", "route", r.Match)
 		case r.ProbeAfter != "" && r.Pays == nil && s.Policies[i].OnLapse == onced.Retry:
-			g.Logger.Warn("gateway: lookup_after (or probe_after) has no effect with on_unknown: retry", "route", r.Match)
+			g.Logger.Warn("gateway: lookup_after has no effect with on_unknown: retry", "route", r.Match)
 		}
 	}
 }

@@ -252,7 +252,7 @@ type testGateway struct {
 	contexts chan context.Context // receives the context of each request unless it is nil
 }
 
-// startGateway starts a gateway with routes and tenant: header:X-Account.
+// startGateway starts a gateway with routes and account: header:X-Account.
 func startGateway(t *testing.T, up *fakeUpstream, d Deps, routes ...Route) *testGateway {
 	t.Helper()
 	return startGatewayWith(t, up, Config{Tenant: "header:X-Account", Routes: routes}, d)

@@ -18,7 +18,7 @@ import (
 	"github.com/onced/onced"
 )
 
-// tokenIssuer issues tokens with tenant: jwt:sub.
+// tokenIssuer issues tokens with account: jwt:sub.
 type tokenIssuer struct {
 	t    *testing.T
 	key  *ecdsa.PrivateKey

@@ -44,7 +44,7 @@ type commands struct {
 	Keys     keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Routes   routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
 	Gap      gapCommand         `cmd:"" group:"Operate a cluster" help:"Start or end a gap, the period in which routes look up each new key before they run it."`
-	Members  membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
+	Members  membersCommand     `cmd:"" group:"Operate a cluster" help:"List and remove nodes."`
 	Move     moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
 	Upgrade  upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
 	Migrate  migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from onced 0.1.0."`

@@ -14,7 +14,7 @@ import (
 
 type membersCommand struct {
 	List   membersList   `cmd:"" help:"Show the members."`
-	Add    membersAdd    `cmd:"" help:"Add a node. Start it with --join."`
+	Add    membersAdd    `cmd:"" hidden:"" passthrough:""`
 	Remove membersRemove `cmd:"" help:"Remove a node. Its process stops, and its data directory cannot be used again."`
 }
 
@@ -40,33 +40,15 @@ func (c *membersList) Run(a *cli.App) error {
 	return t.Flush()
 }
 
+// membersAdd refuses a command of earlier releases with an explanation.
 type membersAdd struct {
-	cli.ClusterFlags
-	ID      string `arg:"" help:"The new node's --node-id."`
-	Address string `arg:"" help:"HOST:PORT at which the other nodes reach the new node's cluster port."`
+	Arguments []string `arg:"" optional:""`
 }
 
-// Run adds a member.
-func (c *membersAdd) Run(a *cli.App) error {
-	if err := errors.Join(peer.CheckNodeID(c.ID), peer.CheckAddr(c.Address)); err != nil {
-		return cli.Refuse(err)
-	}
-	var m onced.Member
-	err := c.TryNodes(a, func(n cli.NodeAPI) error {
-		return n.Call(a.Ctx, http.MethodPost, "/v1/cluster/members", map[string]string{"id": c.ID, "address": c.Address}, &m)
-	})
-	switch {
-	case err != nil:
-		return err
-	case c.JSON():
-		return json.NewEncoder(a.Stdout).Encode(m)
-	case m.Voter:
-		fmt.Fprintf(a.Stdout, "%s at %s is already a member.\n", m.ID, m.Address)
-	default:
-		fmt.Fprintf(a.Stdout, "%s at %s was added. Start it with --join and the cluster address of any member.\n"+
-			"It can vote as soon as it has all records.\n", m.ID, m.Address)
-	}
-	return nil
+// Run names the replacement.
+func (*membersAdd) Run() error {
+	return cli.Refuse(errors.New("onced members add no longer exists; " +
+		"start the new node with --join and the cluster address of any member, and it adds itself"))
 }
 
 type membersRemove struct {

@@ -24,7 +24,7 @@ func TestErrorIsLastLine(t *testing.T) {
 	service := httptest.NewServer(http.NotFoundHandler())
 	defer service.Close()
 	upstream := service.URL
-	file := writeFile(t, "gateway: {addr: '127.0.0.1:0', upstream: '"+upstream+"', tenant: 'header:X-Account', routes: [{match: POST /charge}]}")
+	file := writeFile(t, "gateway: {addr: '127.0.0.1:0', upstream: '"+upstream+"', account: 'header:X-Account', routes: [{match: POST /charge}]}")
 	for _, tc := range []struct {
 		args    []string
 		started string // a part of the line with the gateway's address

@@ -81,7 +81,16 @@ func modelOf(t *testing.T, grammar any) *kong.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
+	removeHidden(parser.Model.Node)
 	return parser.Model.Node
+}
+
+// removeHidden removes the commands that the help does not show.
+func removeHidden(parent *kong.Node) {
+	parent.Children = slices.DeleteFunc(parent.Children, func(c *kong.Node) bool { return c.Hidden })
+	for _, c := range parent.Children {
+		removeHidden(c)
+	}
 }
 
 // descendants returns the commands below parent, each followed by its subcommands.
@@ -275,6 +284,9 @@ func (m manual) checkSettings(t *testing.T) {
 	header := []string{"Key and flag", "Default", "Description"}
 	groups, ofNode := map[string][][]string{}, map[string][]string{}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[config.Serve]()) {
+		if _, hidden := field.Tag.Lookup("hidden"); hidden {
+			continue
+		}
 		if row := m.setting(t, field); row != nil {
 			group := cmp.Or(field.Tag.Get("group"), "General")
 			groups[group], ofNode[field.Name] = append(groups[group], row), row

@@ -119,8 +119,8 @@ func startCluster(t *testing.T) *cluster {
 	c.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: 3, Configure: func(n *nodes.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"] = false, c.tokensFile
 		n.Settings["gateway"] = nodes.Settings{
-			"service": "payments", "addr": n.Gateway, "upstream": c.payments.URL, "tenant": "header:X-Account",
-			"routes": []nodes.Settings{{"match": "POST /charges", "on_unknown": "probe", "probe": "GET /charges/{key}", "probe_after": "1s"}},
+			"service": "payments", "addr": n.Gateway, "upstream": c.payments.URL, "account": "header:X-Account",
+			"routes": []nodes.Settings{{"match": "POST /charges", "on_unknown": "lookup", "lookup": "GET /charges/{key}", "lookup_after": "1s"}},
 		}
 		n.Settings["gateway_secret_file"] = secret
 		n.Settings["redis_addr"], n.Settings["redis_in_flight"] = n.Redis, nodes.Settings{"value": "running", "lease": onced.MinLease.String()}

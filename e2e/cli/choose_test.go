@@ -58,7 +58,7 @@ func TestStrayNodeAlone(t *testing.T) {
 		"keys get paid", "keys list", "keys list --label order=1", "keys forget paid", "keys resolve paid --outcome released --reason r",
 		"keys erase paid --reason r", "keys allow paid --reason r", "keys resume paid --reason r", "routes", "routes accept --yes", "gap start --yes", "gap end --yes",
 		"token list", "token create --name a --role admin", "token revoke a", "token confirm --all",
-		"compare", "incident clear", "members list", "members add n4 127.0.0.1:1", "members remove n1", "upgrade check", "bench", "secret --remove-old " + secret,
+		"compare", "incident clear", "members list", "members remove n1", "upgrade check", "bench", "secret --remove-old " + secret,
 	} {
 		rig.WantOutput(t, list, command, rig.ExitRefused, undecided, cause, nodes[0].API+" names no cluster", "set --cluster-id")
 		rig.WantOutput(t, list, command+" --cluster-id "+ours, rig.ExitRefused, "no node of cluster "+ours, cause)

@@ -72,8 +72,8 @@ func TestMigrate(t *testing.T) {
 	}
 
 	expectRun(t, []string{"recover", "--data-dir", dir, "--node-id", "n2", "--yes", "00112233445566778899aabbccddeeff"}, rig.ExitDone, "term 3, index 1200")
-	node := rig.StartProcess(t, nil, append(serve, "--log-store", "bolt")...)
-	node.WaitLine(t, "level=WARN", "log_store has no effect")
+	expectRun(t, append(serve, "--log-store", "bolt"), rig.ExitRefused, "--log-store", "remove it")
+	node := rig.StartProcess(t, nil, serve...)
 	rig.WaitReady(t, node.API)
 	if status, body := rig.Request(t, http.MethodGet, node.API+"/v1/backup", token, ""); status != http.StatusOK {
 		t.Errorf("making a backup: %d %s", status, body)

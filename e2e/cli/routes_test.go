@@ -81,7 +81,7 @@ func TestAcceptAndEndGap(t *testing.T) {
 func TestRestoreDescribesGap(t *testing.T) {
 	t.Parallel()
 	upstream, _ := rig.CountingUpstream(t)
-	file := rig.WriteFile(t, rig.RouteConfig(upstream, "POST /refund")+"    - {match: POST /charge, labels: {order: 'body:/order'}, once_per: order, timeout: 5m, probe_after: 5m, on_unknown: probe, probe: 'GET /charges/{key}'}\n")
+	file := rig.WriteFile(t, rig.RouteConfig(upstream, "POST /refund")+"    - {match: POST /charge, labels: {order: 'body:/order'}, once_per: order, timeout: 5m, lookup_after: 5m, on_unknown: lookup, lookup: 'GET /charges/{key}'}\n")
 	node := rig.StartNode(t, nil, "--config", file)
 	rig.WaitForRoute(t, node.API, "")
 	backup, dir := filepath.Join(t.TempDir(), "backup"), t.TempDir()

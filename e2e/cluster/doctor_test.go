@@ -24,7 +24,7 @@ func TestDoctor(t *testing.T) {
 	t.Parallel()
 	secret, control := rig.NewSecret(t), faults.Files(filepath.Join(t.TempDir(), "n3"))
 	gateway := func(match string) nodes.Settings {
-		return nodes.Settings{"addr": "127.0.0.1:0", "upstream": "http://127.0.0.1:1", "tenant": "single", "routes": []nodes.Settings{{"match": match}}}
+		return nodes.Settings{"addr": "127.0.0.1:0", "upstream": "http://127.0.0.1:1", "account": "single", "routes": []nodes.Settings{{"match": match}}}
 	}
 	wrong := nodes.Settings{
 		"gateway_secret_file": rig.NewSecret(t), "election_timeout": "500ms", "request_timeout": "9s", "max_request_bytes": "2MiB",

@@ -57,7 +57,7 @@ func TestInputPastLimits(t *testing.T) {
 	n.cluster = rig.NewCluster(t, 1, func(node *nodes.Node) {
 		n.Node, node.Binary, node.Settings["redis_addr"] = node, n.program, node.Redis
 		node.Settings["gateway"] = nodes.Settings{
-			"addr": node.Gateway, "upstream": service.URL, "tenant": "single", "body_timeout": "1m",
+			"addr": node.Gateway, "upstream": service.URL, "account": "single", "body_timeout": "1m",
 			"max_body_memory": "128MiB", // what one account gets by default
 			"routes": []nodes.Settings{
 				{"match": "POST /refused"}, {"match": "POST /shop.Shop/Refused"}, {"match": "POST /accepted/{shape}", "wait": "1m"},

@@ -135,7 +135,7 @@ func (s site) startGateway(t *testing.T, routes payRoutes) *service {
 		list = append(list, r.withDefaults().forGateway(name))
 	}
 	text, err := json.Marshal(nodes.Settings{"nodes": s.nodes(), "http_addr": api, "gateway": nodes.Settings{
-		"service": "shop", "addr": addr, "upstream": "http://" + s.shop.addr, "tenant": "header:X-Account", "routes": list,
+		"service": "shop", "addr": addr, "upstream": "http://" + s.shop.addr, "account": "header:X-Account", "routes": list,
 	}})
 	must(t, err)
 	file := filepath.Join(t.TempDir(), "gateway")

@@ -61,7 +61,7 @@ func testExpress(t *testing.T, form rig.Form) {
 	c := rig.StartCluster(t, nil)
 
 	t.Run("with a lookup", func(t *testing.T) {
-		s := startShop(t, c, form, "lookup", nodes.Settings{"on_unknown": "probe", "probe": "GET /charges/{key}", "probe_after": "1s"})
+		s := startShop(t, c, form, "lookup", nodes.Settings{"on_unknown": "lookup", "lookup": "GET /charges/{key}", "lookup_after": "1s"})
 		s.open()
 		rig.Eventually(t, func() error {
 			if keys := s.unsettled(); len(keys) > 0 {

@@ -28,7 +28,7 @@ func TestGatewayKilledDuringRequests(t *testing.T) {
 		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL,
 			nodes.Settings{"match": "POST /slow/hold", "lease": "6s"},
 			nodes.Settings{"match": "POST /slow/retry", "lease": "6s", "on_unknown": "retry"},
-			nodes.Settings{"match": "POST /slow/{name}", "lease": "6s", "timeout": "4s", "on_unknown": "probe", "probe": "GET /slow/{name}?key={key}", "probe_after": "1s"})
+			nodes.Settings{"match": "POST /slow/{name}", "lease": "6s", "timeout": "4s", "on_unknown": "lookup", "lookup": "GET /slow/{name}?key={key}", "lookup_after": "1s"})
 	})
 	paths := []string{"/slow/hold", "/slow/retry", "/slow/lost", "/slow/charged"}
 	leader := c.AwaitLeader()

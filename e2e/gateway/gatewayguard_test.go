@@ -17,7 +17,7 @@ func TestGuardLooksUpTheOperationOfAKilledGateway(t *testing.T) {
 	u, c := rig.NewUpstream(t), rig.StartCluster(t, nil)
 	route := nodes.Settings{
 		"match": "POST /slow/{order}", "labels": nodes.Settings{"order": "path:order"}, "once_per": "order", "wait": "10s",
-		"lease": "5s", "timeout": "10s", "on_unknown": "probe", "probe": "GET /slow/{order}?key={key}", "probe_after": "1s",
+		"lease": "5s", "timeout": "10s", "on_unknown": "lookup", "lookup": "GET /slow/{order}?key={key}", "lookup_after": "1s",
 	}
 	first, second := c.StartGateway(u.URL, route), c.StartGateway(u.URL, route)
 	lost := make(chan rig.Reply, 2)

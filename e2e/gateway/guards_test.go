@@ -73,8 +73,8 @@ type payShop struct {
 func startPayShop(t *testing.T, route nodes.Settings) *payShop {
 	port := rig.FreePort(t)
 	s := &payShop{addr: "127.0.0.1:" + port, ledger: filepath.Join(t.TempDir(), "ledger"), results: map[string]rig.Reply{}, codes: map[string]int{}}
-	route["match"], route["on_unknown"], route["probe"] = "POST /orders/{order}/pay", "probe", "GET /charges/{key}"
-	route["lease"], route["timeout"], route["probe_after"] = "2s", "3s", "2s"
+	route["match"], route["on_unknown"], route["lookup"] = "POST /orders/{order}/pay", "lookup", "GET /charges/{key}"
+	route["lease"], route["timeout"], route["lookup_after"] = "2s", "3s", "2s"
 	s.Cluster = rig.StartCluster(t, func(n *nodes.Node) { n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, "http://"+s.addr, route) })
 	s.Must(os.WriteFile(s.ledger, []byte(`{"order":`), 0o600)) // as after a kill during a write
 	s.service = &nodes.Process{Args: []string{"node", "-e", payService}, Env: []string{"LEDGER=" + s.ledger, "PORT=" + port}, Log: filepath.Join(s.Dir, "service.log")}

@@ -74,7 +74,7 @@ func TestIdentityProvider(t *testing.T) {
 	c := rig.NewCluster(t, 1, nil)
 	n := c.Nodes[0]
 	block := rig.GatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
-	block["tenant"], block["jwt_keys"], block["jwt_audience"] = "jwt:sub", keys.URL, "shop"
+	block["account"], block["jwt_keys"], block["jwt_audience"] = "jwt:sub", keys.URL, "shop"
 	n.Settings["gateway"] = block
 	c.StartNodes()
 	await := func(token string, status int) {

@@ -28,7 +28,7 @@ gateway_secret_file: /etc/onced/gateway-secret
 gateway:
   addr: 0.0.0.0:8080
   upstream: http://app1:3000
-  tenant: header:X-Account
+  account: header:X-Account
   routes:
     - match: POST /charge
 `

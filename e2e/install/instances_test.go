@@ -56,7 +56,7 @@ gateway_secret_file: /etc/onced%s/gateway-secret
 gateway:
   addr: 127.0.0.1:%d
   upstream: http://127.0.0.1:3000
-  tenant: header:X-Account
+  account: header:X-Account
   routes:
     - match: POST /charge`, 8480+offset, 8482+offset, suffix, 8080+offset))
 	m.run("cd /etc/onced%[1]s; onced secret gateway-secret; chown onced-gateway%[1]s gateway-secret", suffix)

@@ -61,7 +61,7 @@ func TestAccountsOfJWTs(t *testing.T) {
 	c := rig.NewCluster(t, 1, nil)
 	n := c.Nodes[0]
 	block := rig.GatewaySettings(n.Gateway, rig.NewUpstream(t).URL, nodes.Settings{"match": "POST /pay"})
-	block["tenant"], block["jwt_secret_file"], block["jwt_audience"] = "jwt:sub", rig.WriteFile(t, secret), ""
+	block["account"], block["jwt_secret_file"], block["jwt_audience"] = "jwt:sub", rig.WriteFile(t, secret), ""
 	n.Settings["gateway"] = block
 	c.StartNodes()
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: []byte(secret)}, nil)
@@ -136,7 +136,7 @@ func TestErasureIncludesRedirects(t *testing.T) {
 	c := rig.NewCluster(t, 1, nil)
 	n := c.Nodes[0]
 	block := rig.GatewaySettings(n.Gateway, service.URL, nodes.Settings{"match": "POST /pay"})
-	block["tenant"] = "single"
+	block["account"] = "single"
 	n.Settings["gateway"] = block
 	c.StartNodes()
 	for _, key := range []string{"erased", "kept"} {

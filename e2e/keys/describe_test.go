@@ -24,7 +24,7 @@ func TestEventStream(t *testing.T) {
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
 	certtest.New(t).Issue(t, cert, key, "gateway", expiry)
-	config := rig.WriteFile(t, "gateway:\n  upstream: http://127.0.0.1:1\n  tenant: single\n  addr: 127.0.0.1:0\n  tls_cert: "+cert+"\n  tls_key: "+key+"\n  routes: [{match: POST /charge}]\n")
+	config := rig.WriteFile(t, "gateway:\n  upstream: http://127.0.0.1:1\n  account: single\n  addr: 127.0.0.1:0\n  tls_cert: "+cert+"\n  tls_key: "+key+"\n  routes: [{match: POST /charge}]\n")
 	node := rig.StartNode(t, nil, "--config", config, "--drain-timeout", "1m")
 	var reserved struct{ Token uint64 }
 	rig.CallAPI(t, node.API, "k", "reserve", `{"fingerprint":"f"}`, &reserved)

@@ -148,7 +148,7 @@ func TestHostileTexts(t *testing.T) {
 	runHostile(t, "backup", backup)
 
 	scope, release := "--scope="+hostileName, []string{"keys", "resolve", "--reason=r", "--outcome=released"}
-	sample := []string{"verify", "--config", rig.WriteFile(t, "gateway: {upstream: 'http://"+rig.FreeAddr(t)+"', tenant: single, routes: [{match: POST /charge}]}")}
+	sample := []string{"verify", "--config", rig.WriteFile(t, "gateway: {upstream: 'http://"+rig.FreeAddr(t)+"', account: single, routes: [{match: POST /charge}]}")}
 	for _, c := range []struct {
 		args  []string
 		shows string // "" means EVIL

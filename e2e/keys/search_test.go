@@ -23,7 +23,7 @@ const webhookRoutes = `
 gateway:
   addr: 127.0.0.1:0
   upstream: %s
-  tenant: single
+  account: single
   routes:
     - {match: POST /hook, key_from: ["body:/id"]}
     - {match: POST /scoped, key_from: ["body:/id"], scope: route}

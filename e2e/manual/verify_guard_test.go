@@ -90,8 +90,8 @@ func TestVerifyGuard(t *testing.T) {
 			service := httptest.NewServer(shop)
 			t.Cleanup(service.Close)
 			file := func(route string) string {
-				return rig.WriteFile(t, "gateway: {addr: '127.0.0.1:0', service: shop, upstream: "+service.URL+", tenant: 'header:X-Account', routes: [{match: 'POST /orders/{order}/pay', "+
-					"on_unknown: probe, probe: 'GET /orders/{order}/charges?key={key}', probe_by_account: true, "+route+"}]}")
+				return rig.WriteFile(t, "gateway: {addr: '127.0.0.1:0', service: shop, upstream: "+service.URL+", account: 'header:X-Account', routes: [{match: 'POST /orders/{order}/pay', "+
+					"on_unknown: lookup, lookup: 'GET /orders/{order}/charges?key={key}', lookup_by_account: true, "+route+"}]}")
 			}
 			address := rig.StartNode(t, nil, "--config", file(cmp.Or(c.running, c.route))).Gateway
 			args := append([]string{"verify", "--config", file(c.route), "--yes", "--output", "json", address + "/orders/" + c.order + "/pay",

@@ -76,8 +76,8 @@ func TestVerifyPays(t *testing.T) {
 				key, origin = "optional", service.URL
 			}
 			file := func(pays string) string {
-				return rig.WriteFile(t, "gateway: {addr: '127.0.0.1:0', service: shop, upstream: "+service.URL+", tenant: 'header:X-Account', routes: [{match: 'POST /orders/{order}', "+
-					"key: "+key+", probe_after: "+after+", pays: {order: path:order, lookup: 'GET "+origin+"/orders/{order}', "+cmp.Or(pays, "proof: true")+"}}]}")
+				return rig.WriteFile(t, "gateway: {addr: '127.0.0.1:0', service: shop, upstream: "+service.URL+", account: 'header:X-Account', routes: [{match: 'POST /orders/{order}', "+
+					"key: "+key+", lookup_after: "+after+", pays: {order: path:order, lookup: 'GET "+origin+"/orders/{order}', "+cmp.Or(pays, "proof: true")+"}}]}")
 			}
 			address := rig.StartNode(t, nil, "--config", file(cmp.Or(c.running, c.pays))).Gateway
 			stdout, stderr, _ := rig.Invoke(t, nil, "verify", "--config", file(c.pays), "--yes", "--output", "json", "--watch", "0s",

@@ -43,13 +43,13 @@ func startExpressExample(t *testing.T, changes []string) (addr string, charges f
 func TestVerifyExpressExample(t *testing.T) {
 	t.Parallel()
 	const (
-		lastOption = "      probe_by_account: true"
+		lastOption = "      lookup_by_account: true"
 		record     = "charges.set(operation(req, req.get('Idempotency-Key')), charge)"
 		find       = "charges.get(operation(req, req.params.key))"
 		absent     = "res.set('Onced-Outcome', 'not-executed').status(404)"
 	)
 	option := func(line string) []string { return []string{lastOption, "      " + line + "\n" + lastOption} }
-	noWait := option("probe_after: 0s")
+	noWait := option("lookup_after: 0s")
 	for _, c := range []struct {
 		name      string
 		server    []string // changes of server.js
@@ -88,7 +88,7 @@ func TestVerifyExpressExample(t *testing.T) {
 		{name: "charge stored under its ID", server: []string{"req.get('Idempotency-Key')", "charge.id"}, file: noWait, args: []string{"--watch", "0s"},
 			check: "lookup after", text: "would run it again", charges: 2},
 		// The third charge is the one that is cut. It commits after the lookups have passed the 100 ms for clock errors.
-		{name: "probe_after too short", file: noWait, args: []string{"--watch", "1m"}, server: []string{
+		{name: "lookup_after too short", file: noWait, args: []string{"--watch", "1m"}, server: []string{
 			record, "if (charges.size < 2) " + record + "\n  else { let n = 0; commit = () => ++n === 4 && " + record + " }",
 			"  const charge = " + find, "  commit()\n  const charge = " + find, "const charges =", "let commit = () => {}\nconst charges =",
 		}, check: "cut connection", text: "raise lookup_after", charges: 3},
@@ -131,7 +131,7 @@ func TestVerifyExpressExample(t *testing.T) {
 	}
 }
 
-const verifiedLookup = "on_unknown: probe, probe: 'GET /charges/{key}'"
+const verifiedLookup = "on_unknown: lookup, lookup: 'GET /charges/{key}'"
 
 func TestVerifySendsNothing(t *testing.T) {
 	t.Parallel()
@@ -164,7 +164,7 @@ func TestVerifySendsNothing(t *testing.T) {
 
 func TestVerifyFile(t *testing.T) {
 	t.Parallel()
-	const block = "gateway:\n  upstream: http://127.0.0.1:1\n  tenant: header:X-Account\n"
+	const block = "gateway:\n  upstream: http://127.0.0.1:1\n  account: header:X-Account\n"
 	const named, route = block + "  service: shop\n", "  routes:\n    - match: POST /charge\n"
 	for _, c := range []struct {
 		file string
@@ -178,7 +178,6 @@ func TestVerifyFile(t *testing.T) {
 		{named, rig.ExitFailed, "no route protects"},
 		{block + route, rig.ExitDegraded, "add service: NAME"},
 		{"token_file: /missing\n" + named + route, rig.ExitDegraded, "it has no lookup"},
-		{named + route + "      probe: GET /charges/{key}\n", rig.ExitDegraded, "the lookup is never used"},
 		{named + route + "      retention: 10s\n", rig.ExitDegraded, "a retry after 10s runs the operation again"},
 	} {
 		if stdout, stderr, code := rig.Invoke(t, nil, "verify", "--config", rig.WriteFile(t, c.file)); code != c.code || !strings.Contains(stdout+stderr, c.text) {

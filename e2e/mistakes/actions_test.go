@@ -26,7 +26,7 @@ import (
 // These tests do what operators do, and count the charges. They use only files, signals, commands, and
 // HTTP, so that ONCED_E2E_BINARY can show what each action costs with an earlier release. This file has the actions.
 
-// routeTime is the timeout, the lease, and the probe_after of the routes.
+// routeTime is the timeout, the lease, and the lookup_after of the routes.
 const routeTime = 2 * time.Second
 
 // remembersRoutes reports whether the binary has onced routes, and the options that came with it.
@@ -48,14 +48,14 @@ func plainRoute(path string) nodes.Settings { return nodes.Settings{"match": "PO
 // lookupRoute returns a route with a lookup that may ignore accounts.
 func lookupRoute(path, lookup string) nodes.Settings {
 	d := routeTime.String()
-	return with(plainRoute(path), nodes.Settings{"on_unknown": "probe", "probe": "GET " + lookup + "/{key}", "timeout": d, "lease": d, "probe_after": d})
+	return with(plainRoute(path), nodes.Settings{"on_unknown": "lookup", "lookup": "GET " + lookup + "/{key}", "timeout": d, "lease": d, "lookup_after": d})
 }
 
 // accountRoute returns a route whose lookup tells accounts apart.
 func accountRoute(path string) nodes.Settings {
 	route := lookupRoute(path, "/charges")
 	if remembersRoutes() {
-		route["probe_by_account"] = true
+		route["lookup_by_account"] = true
 	}
 	return route
 }

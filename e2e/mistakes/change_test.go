@@ -43,7 +43,7 @@ func TestMistakeAcceptedSecret(t *testing.T) {
 	t.Parallel()
 	b, c := newBank(t), rig.NewCluster(t, 3, nil)
 	startNew(c)
-	block := with(named(b.block(accountRoute("/pay")), "shop"), nodes.Settings{"tenant": "authorization"})
+	block := with(named(b.block(accountRoute("/pay")), "shop"), nodes.Settings{"account": "authorization"})
 	old, next := rig.NewSecret(t), rig.NewSecret(t)
 	var gateways []*nodes.Node
 	for i := range 3 {
@@ -98,7 +98,7 @@ func TestMistakeReload(t *testing.T) {
 		refused string // the option that the log names
 	}{
 		{"scope", changing("scope", "route"), "scope"},
-		{"tenant", with(original, nodes.Settings{"tenant": "single"}), "account"},
+		{"tenant", with(original, nodes.Settings{"account": "single"}), "account"},
 		{"key_from", changing("key_from", []string{"body:/order"}), "key_from"},
 		{"acp", changing("contract", "acp"), "contract"},
 		{"fingerprint", changing("fingerprint", nodes.Settings{"ignore_fields": []string{"/note"}}), "fingerprint"},
@@ -179,7 +179,7 @@ func TestMistakeOtherSecret(t *testing.T) {
 	c := rig.NewCluster(t, 1, nil)
 	startNew(c)
 	start := func(name string, block nodes.Settings) *nodes.Node {
-		return startStandalone(c, newStandalone(c, name, rig.NewSecret(t), with(block, nodes.Settings{"tenant": "authorization"})))
+		return startStandalone(c, newStandalone(c, name, rig.NewSecret(t), with(block, nodes.Settings{"account": "authorization"})))
 	}
 	const doubt = "runs with other settings than live keys"
 

@@ -41,7 +41,7 @@ func TestPrometheus(t *testing.T) {
 	certtest.New(t).Issue(t, cert, key, "localhost", time.Now().Add(-time.Minute))
 	c := rig.StartCluster(t, func(n *nodes.Node) {
 		gateway := rig.GatewaySettings(n.Gateway, u.URL,
-			nodes.Settings{"match": "POST /slow/{name}", "timeout": "1s", "max_concurrent": 1, "on_unknown": "probe", "probe": "GET /slow/{key}"},
+			nodes.Settings{"match": "POST /slow/{name}", "timeout": "1s", "max_concurrent": 1, "on_unknown": "lookup", "lookup": "GET /slow/{key}"},
 			nodes.Settings{"match": "POST /large/{name}", "max_response": "1KiB"},
 			nodes.Settings{"match": "POST /bad/gateway", "wait": "0s"},
 			nodes.Settings{"match": "POST /only", "fingerprint": nodes.Settings{"only_fields": []string{"body:/id"}}},

@@ -27,7 +27,7 @@ func TestTraces(t *testing.T) {
 	u, received := rig.NewUpstream(t), collector.New(t)
 	env := []string{"ONCED_TRACE_ENDPOINT=" + received.URL, "ONCED_TRACE_RATIO=0", "OTEL_BSP_SCHEDULE_DELAY=20"}
 	routes := []nodes.Settings{
-		{"match": "POST /slow/{name}", "timeout": "1s", "on_unknown": "probe", "probe": "GET /lookup/{key}", "probe_after": "1h"},
+		{"match": "POST /slow/{name}", "timeout": "1s", "on_unknown": "lookup", "lookup": "GET /lookup/{key}", "lookup_after": "1h"},
 		{"match": "POST /{path}"},
 	}
 	c := rig.StartCluster(t, func(n *nodes.Node) {

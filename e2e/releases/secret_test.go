@@ -29,7 +29,8 @@ func upgradeSecret(t *testing.T, old string) {
 		t.Run(form, func(t *testing.T) {
 			dir, shop := t.TempDir(), newService(t)
 			config, marked, plain := filepath.Join(dir, "onced.yaml"), filepath.Join(dir, "marked"), filepath.Join(dir, "plain")
-			write(t, config, "gateway: {upstream: 'http://"+shop.addr+"', tenant: authorization, routes: [match: POST /charge]}\n")
+			settings := "gateway: {upstream: 'http://" + shop.addr + "', tenant: authorization, routes: [match: POST /charge]}\n"
+			write(t, config, settings)
 			write(t, marked, string(saved.Forms(secret)[form]))
 			write(t, plain, secret)
 			var peers, apis, gateways [3]string
@@ -66,6 +67,7 @@ func upgradeSecret(t *testing.T, old string) {
 				launch(i, old, marked)
 			}
 			orderAndRetryAll()
+			write(t, config, upgradeSettings(settings))
 			for _, secretFile := range []string{marked, plain} {
 				for i := range running {
 					running[i].Kill()

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -72,12 +73,31 @@ func (s *site) read(name string) string {
 }
 
 // config returns the path of a configuration file in which the site's directory and addresses are filled in.
+// The current programs get it with the steps of an upgrade.
 func (s *site) config(name string) string {
 	path := filepath.Join(s.TempDir(), name+".yaml")
 	text := strings.NewReplacer("$DIR", s.dir, "$SERVICE", s.service.addr, "$REDIS", s.redis).Replace(s.read(name + ".yaml"))
-	text = strings.Replace(text, "tenant: jwt:sub\n", "tenant: jwt:sub\n  jwt_audience: ''\n", 1) // the upgrade step of 1.4.0
+	if s.programs == current(s.T) {
+		text = upgradeSettings(text)
+	}
 	write(s.T, path, text)
 	return path
+}
+
+var (
+	oldAccount = regexp.MustCompile(`\btenant:`)
+	oldLookup  = regexp.MustCompile(`\bprobe(_after|_headers|_by_account)?:`)
+	logStore   = regexp.MustCompile(`(?m)^log_store:.*\n`)
+)
+
+// upgradeSettings applies the changelog's steps for 1.4.0 to a configuration file. The retries of the recorded requests
+// then prove that these steps move no key.
+func upgradeSettings(text string) string {
+	text = oldAccount.ReplaceAllString(text, "account:")
+	text = oldLookup.ReplaceAllString(text, "lookup${1}:")
+	text = strings.ReplaceAll(text, "on_unknown: probe", "on_unknown: lookup")
+	text = logStore.ReplaceAllString(text, "")
+	return strings.Replace(text, "account: jwt:sub\n", "account: jwt:sub\n  jwt_audience: ''\n", 1)
 }
 
 // names returns the names of the nodes, which are also those of their data directories.

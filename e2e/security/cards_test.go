@@ -55,7 +55,7 @@ func startVault(t *testing.T, encrypted bool) *vault {
 	v.Cluster = rig.NewCluster(t, 3, nil)
 	for _, n := range v.Nodes {
 		n.Settings = nodes.Settings{"redis_addr": n.Redis, "gateway": nodes.Settings{
-			"addr": n.Gateway, "upstream": shop.URL, "tenant": "header:X-Account", "blobs": nodes.Settings{"dir": filepath.Join(v.Dir, "blobs")},
+			"addr": n.Gateway, "upstream": shop.URL, "account": "header:X-Account", "blobs": nodes.Settings{"dir": filepath.Join(v.Dir, "blobs")},
 			"routes": []nodes.Settings{
 				{"match": "POST /large", "max_response": "1KiB"},
 				{"match": "POST /charge/{card}", "labels": nodes.Settings{"card": "body:/card"}, "once_per": "card"},

@@ -36,7 +36,7 @@ func startSecretCluster(t *testing.T) *secretCluster {
 
 func (s *secretCluster) configure(n *nodes.Node) {
 	block := rig.GatewaySettings(n.Gateway, s.service.URL, nodes.Settings{"match": "POST /orders/{order}/pay", "labels": nodes.Settings{"order": "path:order"}, "once_per": oncePerOrder})
-	block["tenant"] = "authorization"
+	block["account"] = "authorization"
 	n.Settings["gateway"], n.Settings["cluster_secret_file"] = block, n.Data+".secret"
 	_ = os.WriteFile(n.Data+".secret", []byte(s.original), 0o600) // Without it, the node does not start.
 }

@@ -95,12 +95,12 @@ func startRotationSite(t *testing.T, configure func(*rotationSite, *nodes.Node))
 	return s
 }
 
-// oncePerOrder is the form of a guard that tenant: authorization requires.
+// oncePerOrder is the form of a guard that account: authorization requires.
 var oncePerOrder = nodes.Settings{"label": "order", "across_accounts": true}
 
 func (s *rotationSite) gatewayBlock(n *nodes.Node) nodes.Settings {
 	return nodes.Settings{
-		"addr": n.Gateway, "upstream": s.shop.service.URL, "service": "shop", "tenant": "authorization",
+		"addr": n.Gateway, "upstream": s.shop.service.URL, "service": "shop", "account": "authorization",
 		"tls_cert": s.file(n, "cert"), "tls_key": s.file(n, "key"), "blobs": nodes.Settings{"dir": s.file(nil, "blobs")},
 		"routes": []nodes.Settings{
 			{"match": "POST /orders/{order}/pay", "labels": nodes.Settings{"order": "path:order"}, "once_per": oncePerOrder, "lease": "1m"},

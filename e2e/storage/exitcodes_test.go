@@ -21,7 +21,7 @@ func TestExitCodesAtStart(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, 1, nil)
 	n, config := c.Nodes[0], filepath.Join(c.Dir, "gateway.yaml")
-	c.Must(os.WriteFile(config, []byte("gateway: {upstream: 'http://127.0.0.1:1', tenant: single, routes: [{match: POST /charge}]}\n"), 0o600))
+	c.Must(os.WriteFile(config, []byte("gateway: {upstream: 'http://127.0.0.1:1', account: single, routes: [{match: POST /charge}]}\n"), 0o600))
 	other, err := net.Listen("tcp", "127.0.0.1:0")
 	c.Must(err)
 	defer other.Close()
@@ -67,7 +67,7 @@ func TestGatewayWithoutFiles(t *testing.T) {
 	c := rig.NewCluster(t, 1, nil)
 	n, config := c.Nodes[0], filepath.Join(c.Dir, "gateway.yaml")
 	c.Must(os.WriteFile(config, fmt.Appendf(nil, "nodes: http://%s\nhttp_addr: %s\n"+
-		"gateway: {addr: %q, upstream: 'http://127.0.0.1:1', tenant: single, routes: [{match: POST /charge}]}\n", n.Peer, n.API, n.Gateway), 0o600))
+		"gateway: {addr: %q, upstream: 'http://127.0.0.1:1', account: single, routes: [{match: POST /charge}]}\n", n.Peer, n.API, n.Gateway), 0o600))
 	gateway := &nodes.Process{Log: filepath.Join(c.Dir, "gateway.log"), Env: []string{"GOTRACEBACK=crash"}} // as in the unit
 	defer gateway.Kill()
 	// How many files the Go runtime needs depends on the machine. With fewer, it aborts.

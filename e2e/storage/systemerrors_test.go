@@ -50,7 +50,7 @@ func newUserNode(t *testing.T, prepare func(data string)) *userNode {
 	u.shell(`cp -L "$1" "$2"`, cmp.Or(os.Getenv("ONCED_BINARY"), rig.Binary), u.command)
 	u.Must(errors.Join(os.Chmod(u.Dir, 0o755), os.Chmod(u.command, 0o755)))
 	settings := fmt.Sprintf("node_id: n1\nno_auth: true\ndata_dir: %q\nhttp_addr: %s\ncluster_addr: %s\n"+
-		"gateway: {addr: %q, upstream: %q, tenant: 'header:X-Account', routes: [{match: POST /charge}]}\n",
+		"gateway: {addr: %q, upstream: %q, account: 'header:X-Account', routes: [{match: POST /charge}]}\n",
 		u.node.Data, u.node.API, u.node.Peer, u.node.Gateway, u.service.URL)
 	u.Must(errors.Join(os.WriteFile(u.settings(), []byte(settings), 0o600), os.Chmod(u.settings(), 0o644)))
 	u.wantOneCharge(serviceUser)

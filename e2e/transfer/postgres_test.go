@@ -109,7 +109,7 @@ func testImportPostgres(t *testing.T, form rig.Form) {
 	}
 	query("'k' AS key, gen_random_uuid() AS id, now() AS updated_at").run("--dry-run").Want(t, 0, "1 with a result", `ignores the columns ["id" "updated_at"]`)
 	guard := filepath.Join(t.TempDir(), "gateway.yaml")
-	c.Must(os.WriteFile(guard, []byte(`gateway: {upstream: "http://127.0.0.1:1", tenant: single,
+	c.Must(os.WriteFile(guard, []byte(`gateway: {upstream: "http://127.0.0.1:1", account: single,
   routes: [{match: POST /charge, labels: {orderId: "body:/order"}, once_per: orderId}]}`), 0o600))
 	importer(c, "postgres", url("shop"), "--for", "gateway", "--config", guard, "--query", "SELECT 1 AS id, 'k' AS key, '{}' AS response, 201 AS status, 7 AS order_id").
 		run("--dry-run").Want(t, 0, "label: orderId=7", "guard: once_per orderId")

@@ -129,7 +129,7 @@ func TestImportTableAfterRestore(t *testing.T) {
 
 func TestReportRepeatsAfterRestore(t *testing.T) {
 	t.Parallel()
-	const lookup = `on_unknown: probe, probe: "GET /lookup/{key}", probe_by_account: true`
+	const lookup = `on_unknown: lookup, lookup: "GET /lookup/{key}", lookup_by_account: true`
 	s := restoreShop(t, `    - {match: POST /charge, labels: {order: "query:order"}, once_per: order}
     - {match: POST /book, labels: {order: "query:order"}, once_per: order, `+lookup+`}
 `, func(s *restoredShop) {

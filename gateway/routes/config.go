@@ -19,7 +19,7 @@ type Config struct {
 	Upstream string `yaml:"upstream"`
 	// Where the gateway finds the [account](authorize.md) of a request: `header:NAME`, `jwt:CLAIM`, `cookie:NAME`,
 	// `authorization`, `authorize:header:NAME`, `authorize:body:POINTER`, or `single`. Required.
-	Tenant string `yaml:"tenant" now:"account"`
+	Tenant string `yaml:"account"`
 	// The list of [routes](#options-of-a-route). The first one that matches a request applies. Default: none.
 	Routes []Route `yaml:"routes"`
 	// A name for your service, the same on all its gateways. With a name, onced [notices changed settings](changes.md)
@@ -56,7 +56,7 @@ type Config struct {
 	CORSOrigins []string `yaml:"cors_origins"`
 	// The credentials for [lookups](lookups.md#headers-of-a-lookup) that cannot use the client's headers, such as a
 	// `pays.lookup` with a full URL. Default: none.
-	ProbeHeaders map[string]string `yaml:"probe_headers" now:"lookup_headers"`
+	ProbeHeaders map[string]string `yaml:"lookup_headers"`
 	// Where the gateway stores [large responses](#large-responses). Default: none.
 	Blobs *Blobs `yaml:"blobs"`
 	// How far back the gateway looks to detect [clients that change keys](gateway.md#clients-that-change-keys), up to
@@ -117,10 +117,10 @@ type Route struct {
 	OnUnknown string `yaml:"on_unknown"`
 	// The request that [asks your service](lookups.md) whether the operation with a key has happened, such as `GET
 	// /charges/{key}`. It implies `on_unknown: lookup`, and is refused with another policy. Default: none.
-	Probe string `yaml:"probe" now:"lookup"`
+	Probe string `yaml:"lookup"`
 	// How long your service [can keep working](lookups.md#the-time-limit) on a request after the gateway has given
 	// up. With `hold`, it is also the wait for a [late response](gateway.md#late-responses). Default: the same as `timeout`.
-	ProbeAfter Duration `yaml:"probe_after" now:"lookup_after"`
+	ProbeAfter Duration `yaml:"lookup_after"`
 	// The statuses whose responses are [stored](gateway.md#outcomes). A code overrides its class. The classes exclude 307,
 	// 308, and 408. Default: `[2xx, 3xx, 4xx]`.
 	Store []string `yaml:"store"`
@@ -151,7 +151,7 @@ type Route struct {
 	Mode string `yaml:"mode"`
 	// Declares that `lookup` finds only the operations of the request's account, which matters in a
 	// [gap](changes.md#gaps). Default: `false`.
-	ProbeByAccount bool `yaml:"probe_by_account" now:"lookup_by_account"`
+	ProbeByAccount bool `yaml:"lookup_by_account"`
 	// Up to 8 [labels](guards.md#labels), each with the [part of the request](#values-of-labels) that holds its value,
 	// such as `{order: "path:order"}`. Default: none.
 	Labels map[string]string `yaml:"labels"`

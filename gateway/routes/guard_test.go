@@ -9,7 +9,7 @@ import (
 )
 
 func compileText(tenant, routes string) (*Settings, error) {
-	c, err := decode("gateway: {upstream: http://h, tenant: '" + tenant + "', routes: [" + routes + "]}")
+	c, err := decode("gateway: {upstream: http://h, account: '" + tenant + "', routes: [" + routes + "]}")
 	if err != nil {
 		return nil, err
 	}

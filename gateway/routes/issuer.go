@@ -38,7 +38,7 @@ func parseIssuers(text string) ([]string, error) {
 	return list, nil
 }
 
-// UnmarshalYAML accepts both names of options, and a list for jwt_issuer. It takes a function instead of a
+// UnmarshalYAML refuses the old names of options, and accepts a list for jwt_issuer. It takes a function instead of a
 // yaml.Node, because decoding a node would not reject unknown options.
 func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 	var block struct {
@@ -62,7 +62,7 @@ func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 	if strings.HasPrefix(c.Tenant, "jwt:") && block.Audience == nil { // Only the file tells a missing option from "".
 		var names yamlBlock
 		_ = unmarshal(&names) // It has succeeded above.
-		return errorAt(max(names.line("account"), names.line("tenant")), "account: %s requires jwt_audience, or a token for another application would get stored responses; "+
+		return errorAt(names.line("account"), "account: %s requires jwt_audience, or a token for another application would get stored responses; "+
 			`set it to the aud of your tokens, or to "" if the issuer serves only this service`, c.Tenant)
 	}
 	return nil

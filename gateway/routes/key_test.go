@@ -14,7 +14,7 @@ import (
 // keyMatch returns the match of a POST /hook for a route with these options.
 func keyMatch(t *testing.T, options string) Match {
 	t.Helper()
-	c, err := decode("gateway: {upstream: http://h, tenant: single, routes: [{match: POST /hook, " + options + "}]}")
+	c, err := decode("gateway: {upstream: http://h, account: single, routes: [{match: POST /hook, " + options + "}]}")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ const formType = "application/x-www-form-urlencoded"
 
 // compileOrders compiles a route for POST /orders/{id}/{rest...}.
 func compileOrders(options string) (*Settings, error) {
-	c, err := decode("gateway: {upstream: http://h, tenant: single, routes: [{match: 'POST /orders/{id}/{rest...}', " + options + "}]}")
+	c, err := decode("gateway: {upstream: http://h, account: single, routes: [{match: 'POST /orders/{id}/{rest...}', " + options + "}]}")
 	if err != nil {
 		return nil, err
 	}

@@ -5,63 +5,64 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
 
-// An option that has been renamed has its present name in the tag "now". The tag "yaml" keeps the old one, so Go programs
-// write and read the same files as with earlier releases. Both names set the same field, so nothing that a gateway stores
-// or announces depends on the spelling.
-
-// The policy for unknown outcomes that uses the route's lookup has two names, too. A decoded Route has the old one, because
-// onced doctor compares a digest of the routes between releases.
+// The policy for unknown outcomes that uses the route's lookup is called lookup in a file. A decoded Route has its old
+// name, because onced doctor compares a digest of the routes between releases.
 const (
 	policyLookup    = "lookup"
 	oldPolicyLookup = "probe"
 )
 
-// optionName returns the present name of a field's option.
-func optionName(f reflect.StructField) string { return cmp.Or(f.Tag.Get("now"), f.Tag.Get("yaml")) }
+// A renaming is an option's old name, which is refused, and the name to use instead.
+type renaming struct {
+	old, present string
+	warning      string // ends the error, if renaming can change what the file does
+}
+
+var (
+	renamedInGateway = []renaming{
+		{old: "tenant", present: "account"},
+		{old: "probe_headers", present: "lookup_headers"},
+	}
+	renamedInRoute = []renaming{
+		{old: "probe", present: "lookup", warning: "; if the route has neither on_unknown: probe nor on_unknown: lookup, " +
+			"this lookup was unused and renaming turns it on, so remove the line to leave it off"},
+		{old: "probe_after", present: "lookup_after"},
+		{old: "probe_by_account", present: "lookup_by_account"},
+	}
+)
+
+// optionName returns the name of a field's option.
+func optionName(f reflect.StructField) string { return f.Tag.Get("yaml") }
 
 // A yamlBlock contains the names and values of a block of options, including the merged ones.
 type yamlBlock map[yamlNode]yamlNode
 
-// named returns the nodes in which the block has the name.
-func (b yamlBlock) named(name string) (nodes []*yaml.Node) {
-	for key := range b {
-		if key.node != nil && key.node.Value == name {
-			nodes = append(nodes, key.node)
-		}
-	}
-	return nodes
-}
-
 // line returns the last line in which the block has the name, or 0.
 func (b yamlBlock) line(name string) (line int) {
-	for _, node := range b.named(name) {
-		line = max(line, node.Line)
+	for key := range b {
+		if key.node != nil && key.node.Value == name {
+			line = max(line, key.node.Line)
+		}
 	}
 	return line
 }
 
-// findRenamed adds the present names in a block of the type t to oldNames.
-func (b yamlBlock) findRenamed(t reflect.Type, oldNames map[*yaml.Node]string) error {
-	for f := range t.Fields() {
-		name, old := optionName(f), f.Tag.Get("yaml")
-		if name == old {
-			continue
-		}
-		for _, node := range b.named(name) {
-			if b.line(old) > 0 {
-				return errorAt(b.line(old), "%s is the old name of %s, which line %d sets too; remove one of them", old, name, b.line(name))
-			}
-			oldNames[node] = old
+// refuseOldNames returns an error if the block has one of the old names.
+func (b yamlBlock) refuseOldNames(renamed []renaming) error {
+	for _, r := range renamed {
+		if line := b.line(r.old); line > 0 {
+			return errorAt(line, "%s is no longer accepted; rename it to %s%s", r.old, r.present, r.warning)
 		}
 	}
 	return nil
 }
 
-// unmarshalOptions decodes the gateway block, in which each option can have either of its names.
+// unmarshalOptions decodes the gateway block. An old name gets an error that contains the present one.
 func (c *Config) unmarshalOptions(unmarshal func(any) error) error {
 	var gateway yamlBlock
 	var inner struct {
@@ -71,38 +72,36 @@ func (c *Config) unmarshalOptions(unmarshal func(any) error) error {
 	_, _ = unmarshal(&gateway), unmarshal(&inner)                                         // The last call reports the errors.
 	routes := slices.DeleteFunc(inner.Routes, func(b yamlBlock) bool { return b == nil }) // The decoder skips empty items.
 
-	oldNames := map[*yaml.Node]string{}
-	err := gateway.findRenamed(reflect.TypeFor[Config](), oldNames)
-	for _, route := range routes {
-		err = cmp.Or(err, route.findRenamed(reflect.TypeFor[Route](), oldNames))
-	}
-	if err != nil {
+	if err := gateway.refuseOldNames(renamedInGateway); err != nil {
 		return err
 	}
-	swapNames := func() {
-		for node, other := range oldNames {
-			node.Value, oldNames[node] = other, node.Value
+	for _, route := range routes {
+		if err := route.refuseOldNames(renamedInRoute); err != nil {
+			return err
 		}
 	}
 	type plain Config
-	swapNames()
-	err = unmarshal((*plain)(c))
-	swapNames()
-	for i := 0; i < len(routes) && err == nil; i++ {
-		err = c.Routes[i].implyPolicy(routes[i].line("lookup"))
+	if err := unmarshal((*plain)(c)); err != nil {
+		return err
 	}
-	return err
+	for i, written := range routes {
+		if err := c.Routes[i].implyPolicy(written); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// implyPolicy lets the option lookup imply on_unknown: lookup. line is 0 if the route lacks that name. The old name probe
-// implies nothing, because that would change what existing files do.
-func (r *Route) implyPolicy(line int) error {
-	hasLookup := line > 0 && r.Probe != ""
+// implyPolicy lets the option lookup imply on_unknown: lookup. written is the route's block in the file.
+func (r *Route) implyPolicy(written yamlBlock) error {
+	hasLookup := r.Probe != ""
 	switch policy := r.OnUnknown; {
+	case strings.EqualFold(policy, oldPolicyLookup):
+		return errorAt(written.line("on_unknown"), "on_unknown: probe is no longer accepted; change it to on_unknown: lookup")
 	case policy == policyLookup, policy == "" && hasLookup:
 		r.OnUnknown = oldPolicyLookup
 	case hasLookup && (policy == "hold" || policy == "retry"):
-		return errorAt(line, "lookup has no effect with on_unknown: %s; remove one of them", policy)
+		return errorAt(written.line("lookup"), "lookup has no effect with on_unknown: %s; remove one of them", policy)
 	}
 	return nil
 }

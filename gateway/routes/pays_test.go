@@ -120,7 +120,7 @@ func TestPaysStatus(t *testing.T) {
 }
 
 func TestKeylessPaysExcludesALookupByKey(t *testing.T) {
-	_, err := compileText("cookie:id", paysRoute(validPays+", proof: true", "key: optional", "on_unknown: probe", "probe: 'GET /c/{key}'"))
+	_, err := compileText("cookie:id", paysRoute(validPays+", proof: true", "key: optional", "on_unknown: lookup", "lookup: 'GET /c/{key}'"))
 	if !strings.Contains(fmt.Sprint(err), "excludes a lookup by key") {
 		t.Errorf("got %v", err)
 	}

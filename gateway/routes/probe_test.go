@@ -109,9 +109,9 @@ func TestPolicyForLookup(t *testing.T) {
 		{"other accounts", own, "secret", func(c *Config) { c.Tenant = "single" }, false},
 		{"another match", own, "secret", func(c *Config) { c.Routes[0].Match = "POST /refund" }, false},
 		{"another upstream", own, "secret", otherUpstream, false},
-		{"another upstream with probe_headers", shared, "secret", otherUpstream, true},
-		{"probe_headers on one side", shared, "secret", func(c *Config) { c.ProbeHeaders = nil }, false},
-		{"new probe_headers", own, "secret", func(c *Config) { c.ProbeHeaders = map[string]string{} }, true},
+		{"another upstream with lookup_headers", shared, "secret", otherUpstream, true},
+		{"lookup_headers on one side", shared, "secret", func(c *Config) { c.ProbeHeaders = nil }, false},
+		{"new lookup_headers", own, "secret", func(c *Config) { c.ProbeHeaders = map[string]string{} }, true},
 	} {
 		sender := compile("secret", test.sender, unchanged)
 		receiver := compile(test.secret, test.sender, test.change)
@@ -128,7 +128,7 @@ func TestPolicyForLookup(t *testing.T) {
 		s.machine += "-2"
 		there := s.servicesOf(nil, s.Policies[0])
 		if same := here[0] == there[0]; same != (c.ProbeHeaders != nil) {
-			t.Errorf("with the probe_headers %v, gateways on two machines protect the same service: %v", c.ProbeHeaders, same)
+			t.Errorf("with the lookup_headers %v, gateways on two machines protect the same service: %v", c.ProbeHeaders, same)
 		}
 	}
 }

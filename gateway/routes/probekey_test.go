@@ -47,7 +47,7 @@ func TestLookupsOfParts(t *testing.T) {
 		{"key_from: [form:k]", "/e/{path:@7}/{form:k}", "", "path:@7 is not a variable"},
 	} {
 		var u *url.URL
-		s, err := compileOrders(tc.options + ", on_unknown: probe, probe: 'GET " + tc.probe + "'")
+		s, err := compileOrders(tc.options + ", on_unknown: lookup, lookup: 'GET " + tc.probe + "'")
 		if err == nil {
 			u, err = s.Policies[0].ProbeURL(tc.key, []string{"orders", "7", "pay"})
 		}
@@ -59,7 +59,7 @@ func TestLookupsOfParts(t *testing.T) {
 
 func TestHintForDerivedKeyInLookup(t *testing.T) {
 	for probe, want := range map[string]int{"{key}": 1, "{body:/id}": 0, "{header:Idempotency-Key}": 0} {
-		hints := orders(t, "key_from: [body:/id], on_unknown: probe, probe: 'GET /e/"+probe+"'").Hints()
+		hints := orders(t, "key_from: [body:/id], on_unknown: lookup, lookup: 'GET /e/"+probe+"'").Hints()
 		if len(hints) != want || want > 0 && !strings.Contains(hints[0], "write {body:/id}") {
 			t.Errorf("%s: %q", probe, hints)
 		}

@@ -69,7 +69,6 @@ func optionsOf(t *testing.T, block reflect.Type) (options []documentedOption) {
 
 func TestReference(t *testing.T) {
 	const page = "../../docs/routes.md"
-	oldNames := [][]string{{"Option", "Old name"}}
 	for blocks := []reflect.Type{reflect.TypeFor[Config]()}; len(blocks) > 0; blocks = blocks[1:] {
 		table := optionTables[blocks[0]]
 		var required, others [][]string
@@ -78,9 +77,6 @@ func TestReference(t *testing.T) {
 				required = append(required, []string{name, "required", o.description})
 			} else {
 				others = append(others, []string{name, o.byDefault, o.description})
-			}
-			if old := o.Tag.Get("yaml"); old != o.name {
-				oldNames = append(oldNames, []string{"`" + o.name + "`", "`" + old + "`"})
 			}
 			inner := o.Type
 			if kind := inner.Kind(); kind == reflect.Pointer || kind == reflect.Slice {
@@ -95,6 +91,10 @@ func TestReference(t *testing.T) {
 		}
 		header := [][]string{{"Option", "Default", "Description"}}
 		reference.Check(t, page, table.name, reference.Table(slices.Concat(header, required, others)))
+	}
+	oldNames := [][]string{{"Old name", "Option"}}
+	for _, r := range slices.Concat(renamedInGateway, renamedInRoute) {
+		oldNames = append(oldNames, []string{"`" + r.old + "`", "`" + r.present + "`"})
 	}
 	reference.Check(t, page, "old names", reference.Table(oldNames))
 }

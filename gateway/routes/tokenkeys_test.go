@@ -85,7 +85,7 @@ func TestAudienceOfCognito(t *testing.T) {
 }
 
 func TestListOfIssuers(t *testing.T) {
-	const block = "upstream: 'http://h', tenant: 'jwt:sub', jwt_audience: pay, jwt_keys: 'https://id.example/keys', routes: [{match: /a}], "
+	const block = "upstream: 'http://h', account: 'jwt:sub', jwt_audience: pay, jwt_keys: 'https://id.example/keys', routes: [{match: /a}], "
 	var digests, tenants []string
 	for option, want := range map[string][]string{
 		"jwt_issuer: a": {"a"}, "jwt_issuer: [a]": {"a"}, "jwt_issuer: [a, 'b, c', 7]": {"a", "b, c", "7"}, "<<: {jwt_issuer: [a, b]}": {"a", "b"},

@@ -10,7 +10,7 @@ import (
 type Scenario struct {
 	Name      string
 	Retry     bool  // on_lapse: retry
-	LookUp    bool  // on_unknown: probe
+	LookUp    bool  // on_unknown: lookup
 	Lease     int32 // of a reservation
 	Retention int32 // of a completed record
 	Tombstone int32 // that follows the retention

@@ -24,7 +24,7 @@ func (c *Cluster) LaunchGateway(g *nodes.Node, u *Upstream, urls []string, flags
 		g.API, g.Gateway = FreeAddr(c.T), FreeAddr(c.T)
 	}
 	block := GatewaySettings(g.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
-	block["tenant"] = "single"
+	block["account"] = "single"
 	return c.LaunchGatewayWith(g, block, urls, flags...)
 }
 
@@ -47,7 +47,7 @@ func (c *Cluster) LaunchGatewayWith(g *nodes.Node, block nodes.Settings, urls []
 
 // GatewaySettings returns a gateway block that takes accounts from X-Account.
 func GatewaySettings(addr, upstream string, routes ...nodes.Settings) nodes.Settings {
-	return nodes.Settings{"addr": addr, "upstream": upstream, "tenant": "header:X-Account", "routes": routes}
+	return nodes.Settings{"addr": addr, "upstream": upstream, "account": "header:X-Account", "routes": routes}
 }
 
 // StartGateway starts a gateway without a node and waits until it is ready.
@@ -129,5 +129,5 @@ func WaitForRoute(t *testing.T, api, token string) {
 
 // RouteConfig returns a configuration with one protected route.
 func RouteConfig(upstream, match string) string {
-	return "gateway:\n  addr: 127.0.0.1:0\n  upstream: " + upstream + "\n  tenant: header:X-Account\n  routes:\n    - match: " + match + "\n"
+	return "gateway:\n  addr: 127.0.0.1:0\n  upstream: " + upstream + "\n  account: header:X-Account\n  routes:\n    - match: " + match + "\n"
 }

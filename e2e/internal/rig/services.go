@@ -130,5 +130,5 @@ func UntouchedService(t *testing.T, route string) (file, url string, requests *a
 	service, gateway := httptest.NewServer(count), httptest.NewServer(count)
 	t.Cleanup(service.Close)
 	t.Cleanup(gateway.Close)
-	return WriteFile(t, "gateway: {upstream: "+service.URL+", tenant: 'header:X-Account', routes: [{match: POST /charge, "+route+"}]}"), gateway.URL + "/charge", requests
+	return WriteFile(t, "gateway: {upstream: "+service.URL+", account: 'header:X-Account', routes: [{match: POST /charge, "+route+"}]}"), gateway.URL + "/charge", requests
 }

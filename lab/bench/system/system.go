@@ -157,7 +157,7 @@ func startOnced(o Options, binary string) (*System, error) {
 		s.configure(o, n)
 		n.Settings["redis_addr"] = n.Redis
 		n.Settings["gateway"] = map[string]any{
-			"addr": n.Gateway, "upstream": s.charges, "tenant": "header:" + AccountHeader,
+			"addr": n.Gateway, "upstream": s.charges, "account": "header:" + AccountHeader,
 			// A short lease, so that the outcome of requests that a killed gateway held is known
 			// within the run.
 			"routes": []any{map[string]any{"match": "POST /charge", "key": "required", "lease": "3s"}},

@@ -22,9 +22,9 @@ type gateway struct {
 // gatewaySettings returns the settings that all gateways share.
 func (c *Cluster) gatewaySettings(addr string) nodes.Settings {
 	return nodes.Settings{
-		"addr": addr, "upstream": c.shop.URL(), "tenant": "header:X-Account",
+		"addr": addr, "upstream": c.shop.URL(), "account": "header:X-Account",
 		"routes": []nodes.Settings{{
-			"match": "POST /charge", "key": "required", "lease": "2s", "timeout": "5s", "on_unknown": "probe", "probe": "GET /charges/{key}",
+			"match": "POST /charge", "key": "required", "lease": "2s", "timeout": "5s", "on_unknown": "lookup", "lookup": "GET /charges/{key}",
 		}, guardedRoute("pay", "once_per"), guardedRoute("refunds", "one_at_a_time"), {
 			// It has no lookup by key, so only the answers about an order settle its unknown outcomes.
 			"match": "POST /orders/{order}/checkout", "key": "optional", "lease": "2s", "timeout": "5s", "wait": "300ms",
@@ -37,7 +37,7 @@ func (c *Cluster) gatewaySettings(addr string) nodes.Settings {
 func guardedRoute(action, guard string) nodes.Settings {
 	return nodes.Settings{
 		"match": "POST /orders/{order}/" + action, "labels": nodes.Settings{"order": "path:order"}, guard: "order",
-		"lease": "2s", "timeout": "5s", "wait": "300ms", "on_unknown": "probe", "probe": "GET /operations/{key}",
+		"lease": "2s", "timeout": "5s", "wait": "300ms", "on_unknown": "lookup", "lookup": "GET /operations/{key}",
 	}
 }
 

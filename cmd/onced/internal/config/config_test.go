@@ -107,7 +107,7 @@ func TestPrecedence(t *testing.T) {
 const block = `gateway:
   addr: 127.0.0.1:9999
   upstream: http://127.0.0.1:3000
-  tenant: header:X-Account
+  account: header:X-Account
   routes:
     - match: POST /charge
       timeout: 45s
@@ -173,8 +173,8 @@ func TestInvalidFiles(t *testing.T) {
 		{"missing bracket", "node_id: a\nlog_level: [a\n", "onced.yaml:2: "},
 		{"unknown anchor", "node_id: a\nlog_level: *b\n", `onced.yaml:2: unknown anchor "b"`},
 		{"empty gateway", "node_id: a\ngateway:\n", "onced.yaml:2: gateway has no value"},
-		{"empty list of routes", "gateway:\n  tenant: single\n  upstream: http://127.0.0.1:1\n  routes:\n", "onced.yaml:4: routes has no value"},
-		{"empty route", "gateway:\n  tenant: single\n  upstream: http://127.0.0.1:1\n  routes:\n    - match: POST /a\n    - null\n", "onced.yaml:6: an item has no value"},
+		{"empty list of routes", "gateway:\n  account: single\n  upstream: http://127.0.0.1:1\n  routes:\n", "onced.yaml:4: routes has no value"},
+		{"empty route", "gateway:\n  account: single\n  upstream: http://127.0.0.1:1\n  routes:\n    - match: POST /a\n    - null\n", "onced.yaml:6: an item has no value"},
 		{"a list", "- node_id\n", "onced.yaml:1: expected"},
 		{"marker without redis_addr", "redis_in_flight: {value: a, lease: 30s}\n", "onced.yaml:1: redis_in_flight: it has no effect without redis_addr"},
 		{"marker without a value", "redis_addr: 127.0.0.1:1\nredis_in_flight: {lease: 30s}\n", "onced.yaml:2: redis_in_flight: value: "},

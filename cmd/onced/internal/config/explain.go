@@ -14,13 +14,15 @@ import (
 var (
 	errorLine    = regexp.MustCompile(`^(?:yaml: )?line (\d+): (.*)`)
 	unknownField = regexp.MustCompile(`^field (.*) not found in type .*`)
-	bothNames    = regexp.MustCompile(`^\w+ is the old name of `)
+	oldName      = regexp.MustCompile(`^[\w: ]+ is no longer accepted`)
 	wrongType    = regexp.MustCompile("^cannot unmarshal !!(\\S+)(?: `(.*)`)? into (.*)")
 	syntaxError  = regexp.MustCompile("^did not find expected (key|node content|'-' indicator|',' or)")
 	unknownAlias = regexp.MustCompile("^yaml: unknown anchor '(.*)' referenced")
 )
 
 const backslashAdvice = "in double quotes, a backslash begins an escape, so use single quotes"
+
+const logStoreRemoved = "is no longer accepted; remove it, because there is only one kind of log"
 
 // invisibleCauses are what editors and copying leave in a file, with the errors of the library, which do not name them.
 var invisibleCauses = []struct {
@@ -66,6 +68,9 @@ func (d *document) explain(err error, content []byte) error {
 		message = fmt.Sprintf("unknown setting %q", m[1])
 		if strings.Contains(m[1], "-") {
 			message += "; in the file, names have _ instead of -"
+		}
+		if m[1] == "log_store" {
+			message = "log_store " + logStoreRemoved
 		}
 	}
 	return fmt.Errorf("config: %s%s: %s", d.path, line, message)

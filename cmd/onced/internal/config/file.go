@@ -97,13 +97,13 @@ func (d *document) decode(content []byte, settings any) error {
 }
 
 // findUnknown returns an error for the first setting that t does not have. The library finds those only in text, not in nodes.
-// It also reports a setting with both its names, because the rest of that block is not checked then.
+// It also reports an old name, because the rest of its block is not checked then.
 func findUnknown(content []byte, t reflect.Type) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	decoder.KnownFields(true)
 	if failed, ok := errors.AsType[*yaml.TypeError](decoder.Decode(reflect.New(t).Interface())); ok {
 		for _, message := range failed.Errors {
-			if m := errorLine.FindStringSubmatch(message); m != nil && (unknownField.MatchString(m[2]) || bothNames.MatchString(m[2])) {
+			if m := errorLine.FindStringSubmatch(message); m != nil && (unknownField.MatchString(m[2]) || oldName.MatchString(m[2])) {
 				return errors.New(message)
 			}
 		}
@@ -164,8 +164,7 @@ func (d *document) locate(err error) error {
 		}
 		path = []any{name}
 	}
-	line, note := lineOf(d.settings, path)
-	return fmt.Errorf("config: %s:%d: %w%s", d.path, line, err, note)
+	return fmt.Errorf("config: %s:%d: %w", d.path, lineOf(d.settings, path), err)
 }
 
 // has reports whether the file has a top-level setting.
@@ -179,9 +178,9 @@ func (d *document) has(name string) bool {
 }
 
 // lineOf returns the line of the setting at path, which consists of names and indexes. If the setting is missing, it
-// returns the line of the innermost block that exists. If the file uses an old name, note explains that.
-func lineOf(node *yaml.Node, path []any) (line int, note string) {
-	line = node.Line
+// returns the line of the innermost block that exists.
+func lineOf(node *yaml.Node, path []any) int {
+	line := node.Line
 	for _, step := range path {
 		if node.Kind == yaml.AliasNode {
 			node = node.Alias
@@ -192,12 +191,9 @@ func lineOf(node *yaml.Node, path []any) (line int, note string) {
 			next = node.Content[index]
 			line = next.Line
 		case !isIndex && node.Kind == yaml.MappingNode:
-			old := oldName(step)
 			for pair := range slices.Chunk(node.Content, 2) {
 				if name := pair[0]; name.Value == step {
 					next, line = pair[1], name.Line
-				} else if old != "" && name.Value == old {
-					next, line, note = pair[1], name.Line, fmt.Sprintf(" (%s is the old name of %s)", old, step)
 				}
 			}
 		}
@@ -206,17 +202,5 @@ func lineOf(node *yaml.Node, path []any) (line int, note string) {
 		}
 		node = next
 	}
-	return line, note
-}
-
-// oldName returns the name that an option of the gateway or of a route had in earlier releases, or "" if it had no other.
-func oldName(option any) string {
-	for _, block := range []reflect.Type{reflect.TypeFor[routes.Config](), reflect.TypeFor[routes.Route]()} {
-		for field := range block.Fields() {
-			if present, old := namesOf(field); present == option && old != present {
-				return old
-			}
-		}
-	}
-	return ""
+	return line
 }

@@ -10,7 +10,7 @@ func TestGatewayErrorsHaveLines(t *testing.T) {
 	const valid = `gateway:
   addr: 127.0.0.1:9999
   upstream: http://127.0.0.1:3000
-  tenant: header:X-Account
+  account: header:X-Account
   detect_window: 1m
   max_body_memory: 1GiB
   header_timeout: 10s
@@ -50,8 +50,8 @@ func TestGatewayErrorsHaveLines(t *testing.T) {
 	for _, c := range []struct{ old, new, want string }{
 		{"upstream: http://127.0.0.1:3000", "upstream: ftp://x", ":3: gateway: upstream: "},
 		{"upstream: http://127.0.0.1:3000", "upstream: http://localhost:9999", ":3: gateway: upstream: 127.0.0.1:9999 is the gateway's own address"},
-		{"tenant: header:X-Account", "tenant: everyone", ":4: gateway: account: "},
-		{"  tenant: header:X-Account\n", "", ":1: gateway: account: required"},
+		{"account: header:X-Account", "account: everyone", ":4: gateway: account: "},
+		{"  account: header:X-Account\n", "", ":1: gateway: account: required"},
 		{"detect_window: 1m", "detect_window: 2h", ":5: gateway: detect_window: "},
 		{"max_body_memory: 1GiB", "max_body_memory: 1KiB", ":6: gateway: max_body_memory: 1024 bytes are less than max_request of routes[0]"},
 		{"header_timeout: 10s", "header_timeout: 0s", ":7: gateway: header_timeout: "},
@@ -115,7 +115,7 @@ func TestEmptyGatewayBlock(t *testing.T) {
 func TestAnchors(t *testing.T) {
 	const text = `gateway:
   upstream: http://127.0.0.1:3000
-  tenant: single
+  account: single
   routes:
     - &common
       match: POST /charge

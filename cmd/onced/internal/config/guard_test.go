@@ -6,7 +6,7 @@ import (
 )
 
 func TestErrorsOfGuardsNameTheirLine(t *testing.T) {
-	const start = "gateway:\n  upstream: http://127.0.0.1:1\n  tenant: authorization\n  routes:\n    - match: POST /orders/{order}/pay\n"
+	const start = "gateway:\n  upstream: http://127.0.0.1:1\n  account: authorization\n  routes:\n    - match: POST /orders/{order}/pay\n"
 	const labels = "      labels:\n        order: path:order\n"
 	const pays = "      pays:\n        order: path:order\n        lookup: get  /orders/{order}\n"
 	for options, want := range map[string][2]string{
@@ -30,7 +30,7 @@ func TestErrorsOfGuardsNameTheirLine(t *testing.T) {
 }
 
 func TestNullIsAStatusOfPays(t *testing.T) {
-	_, settings, err := CheckBlock(write(t, "gateway: {upstream: 'http://127.0.0.1:1', tenant: single, routes: [{match: POST /pay, "+
+	_, settings, err := CheckBlock(write(t, "gateway: {upstream: 'http://127.0.0.1:1', account: single, routes: [{match: POST /pay, "+
 		"pays: {order: body:/id, lookup: 'GET /orders/{order}', paid: [true], unpaid: [false, null]}}]}"))
 	if err != nil {
 		t.Fatal(err)

@@ -37,7 +37,7 @@ func TestTenantSecret(t *testing.T) {
 		{"gateway_secret_file: missing\ncluster_secret_file: wrong", "", "a copy of that file"},
 		{"", "", "names none"},
 	} {
-		write("onced.yaml", "gateway: {upstream: 'http://payments:3000', tenant: authorization}\n"+c.settings)
+		write("onced.yaml", "gateway: {upstream: 'http://payments:3000', account: authorization}\n"+c.settings)
 		file, err := ReadRouteFile("onced.yaml")
 		if err != nil {
 			t.Fatal(err)

@@ -7,6 +7,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -31,8 +32,8 @@ type Serve struct {
 	DataDir           string `name:"data-dir" yaml:"data_dir" placeholder:"DIR" default:"./onced-data" help:"Directory for this node's log and key table (${default})."`
 	CacheSize         Bytes  `name:"cache-size" yaml:"cache_size" placeholder:"SIZE" help:"Memory limit of the cache for finding keys, from 16MiB to half of the usable memory. 0 selects the default (a quarter of the usable memory)."`
 	EncryptionKeyFile string `name:"encryption-key-file" yaml:"encryption_key_file" placeholder:"FILE" help:"Keys that encrypt the data directory and backups, one from onced secret on each line. The first key encrypts new data as soon as all nodes have it. SIGHUP reloads the file (off)."`
-	// LogStore has no effect. In the first release, it selected the kind of log.
-	LogStore string `name:"log-store" yaml:"log_store" placeholder:"KIND" help:"Has no effect, and causes a warning."`
+	// LogStore lets Load refuse a flag of earlier releases with an explanation.
+	LogStore string `name:"log-store" yaml:"-" hidden:""`
 
 	HTTPAddr         string        `group:"API" name:"http-addr" yaml:"http_addr" placeholder:"HOST:PORT" default:"127.0.0.1:8480" help:"Address for the HTTP API (${default})."`
 	HTTPTLSCert      string        `group:"API" name:"http-tls-cert" yaml:"http_tls_cert" placeholder:"FILE" help:"Certificate chain for the API and the Redis port, in PEM. SIGHUP reloads it."`
@@ -97,6 +98,9 @@ type Serve struct {
 // Load returns the settings of a node. parsed contains the values of flags and environment variables, and defaults
 // for all other settings. isSet reports whether a flag or its environment variable was set.
 func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
+	if isSet("log-store") {
+		return Serve{}, errors.New("--log-store or ONCED_LOG_STORE " + logStoreRemoved)
+	}
 	s := parsed
 	file, err := merge(parsed.Config, &s, parsed, isSet)
 	if err != nil {

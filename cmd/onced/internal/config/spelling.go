@@ -131,8 +131,7 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 		if kind := field.Tag.Get("placeholder"); (kind == "FILE" || kind == "DIR") && strings.ContainsFunc(value.Value, unicode.IsControl) {
 			return fmt.Errorf("line %d: the path has a control character; %s", value.Line, backslashAdvice)
 		}
-		present, _ := namesOf(field)
-		if spell := spellings[present]; spell != nil && value.Kind == yaml.ScalarNode {
+		if spell := spellings[name]; spell != nil && value.Kind == yaml.ScalarNode {
 			if clean := spell(value.Value); clean != value.Value {
 				value.SetString(clean) // It may have been a boolean.
 			}
@@ -148,18 +147,12 @@ func fieldNamed(t reflect.Type, name string) (reflect.StructField, bool) {
 		return reflect.StructField{}, false
 	}
 	for field := range t.Fields() {
-		if present, old := namesOf(field); name == present || name == old {
+		tag, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
+		if name == cmp.Or(tag, strings.ToLower(field.Name)) {
 			return field, true
 		}
 	}
 	return reflect.StructField{Type: t}, name == "<<"
-}
-
-// namesOf returns the names of a field in the file. They are equal unless the option has been renamed.
-func namesOf(field reflect.StructField) (present, old string) {
-	tag, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
-	old = cmp.Or(tag, strings.ToLower(field.Name))
-	return cmp.Or(field.Tag.Get("now"), old), old
 }
 
 var (

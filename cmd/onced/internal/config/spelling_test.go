@@ -24,13 +24,13 @@ redis_addr: 127.0.0.1:3
 redis_in_flight: {value: Running, lease: 1m}
 gateway:
   upstream: http://127.0.0.1:3000
-  tenant: header:X-Account
+  account: header:X-Account
   routes:
     - match: POST /Zoë
       key: optional
       contract: stripe
-      on_unknown: probe
-      probe: GET /Find/{key}
+      on_unknown: lookup
+      lookup: GET /Find/{key}
       authorize: "off"
       fingerprint: {body: raw}
 `
@@ -56,14 +56,14 @@ redis_addr: 127.0.0.1:3
 redis_in_flight: {value: Running, lease: 60 seconds}
 gateway:
   upstream: http://127.0.0.1:3000
-  tenant: Header:X-Account
+  account: Header:X-Account
   service: null
   routes:
     - match: post  /Zoë
       key: Optional
       contract: Stripe
-      on_unknown: PROBE
-      probe: get /Find/{key}
+      on_unknown: LOOKUP
+      lookup: get /Find/{key}
       authorize: false
       retention: null
       fingerprint: {body: Raw, headers: null}
@@ -96,7 +96,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 func TestGatewayFilesAsPeopleSaveThem(t *testing.T) {
 	saved.Each(t, "token", "# for the gateway\nonced_abc # until May\n", func(t *testing.T, token string) {
 		g, err := LoadGateway(gatewayDefaults(write(t, "nodes: [http://a:1, http://b:2]\ntoken_file: "+token+"\n"+
-			"request_timeout: &t 5 s\ngateway: {upstream: 'http://c:3', tenant: Single, routes: [{match: /a, lease: *t, retention: 30d}]}\n")), none)
+			"request_timeout: &t 5 s\ngateway: {upstream: 'http://c:3', account: Single, routes: [{match: /a, lease: *t, retention: 30d}]}\n")), none)
 		if err != nil || g.Nodes != "http://a:1,http://b:2" || g.RequestTimeout != 5*time.Second || g.Gateway.Tenant != "single" {
 			t.Fatalf("got %+v, %v", g, err)
 		}

@@ -309,9 +309,6 @@ func (s *nodeServer) logStart() {
 		args = append(args, "redis", scheme+s.redisListener.Addr().String())
 	}
 	s.log.Info("serving", args...)
-	if s.settings.LogStore != "" {
-		s.log.Warn("log_store has no effect, because there is only one kind of log; remove the setting")
-	}
 	if s.settings.NoAuth {
 		s.log.Warn("no_auth: every caller has all roles")
 	}

@@ -103,8 +103,6 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 	}
 	switch {
 	case p.CanProbe():
-	case r.Probe != "":
-		findings = append(findings, result(Warning, "the lookup is never used").fix("set on_unknown: lookup, which the old name probe does not imply"))
 	case p.HasPays():
 	case p.OnLapse == onced.Retry:
 		findings = append(findings, result(Warning, "an operation whose outcome is unknown runs again").
