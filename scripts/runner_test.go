@@ -108,7 +108,7 @@ func TestSchedule(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", filepath.Join(dir, "scripts/test"), "chaos", "short", "manifests", "vet", "format")
+	cmd := exec.CommandContext(ctx, "bash", filepath.Join(dir, "scripts/test"), "chaos", "quick", "manifests", "vet", "format")
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

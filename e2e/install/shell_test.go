@@ -1,6 +1,6 @@
 //go:build e2e
 
-// Package install tests the files of a release in the way that users install them. The checks systemd, release, and
+// Package install tests the files of a release in the way that users install them. The checks e2e, release, and
 // install of scripts/test run these tests.
 package install
 

@@ -60,45 +60,15 @@ fuzz            long timed   binary
 planted         long timed
 campaign        long timed"
 
-# These older names select a part of a check. Their setup jobs, directories, and flags replace those of its row.
-readonly part_table="\
-short     quick      -              ./...
-search    exhaustive -              ./lab/explore
-virtual   exhaustive -              ./cluster
-commands  e2e        binary,npm,pip -p=2 -parallel=2 $commands
-services  e2e        binary         ./e2e/compose
-systemd   e2e        -              ./e2e/install
-bundlers  slow       binary         ./e2e/packaging
-grpc      libraries  binary,pip     -race ./gateway/grpctest
-stripe    libraries  binary         -race ./gateway/stripetest
-redis     libraries  binary,npm,pip -race ./redisapi/clienttest
-catchup   extended   binary         ./e2e/cluster
-generated extended   binary,npm,pip ./e2e/generated
-goinstall extended   binary         ./e2e/packaging
-guards    extended   binary,npm     ./e2e/gateway
-import    extended   binary         ./e2e/transfer
-labels    extended   binary         ./console/browsertest
-resending extended   binary,npm,pip ./e2e/redis
-rotation  extended   binary         ./e2e/security
-s3        extended   binary         ./e2e/backup
-payments  orders     binary,npm,pip -run=^TestPayments$ ./e2e/frameworks
-payouts   orders     binary,pip     -run=^TestPayouts$ ./e2e/frameworks"
-
 # These checks run without arguments. They must need only Go, Git, and Bash, and download nothing but Go modules.
 readonly quick_checks='format vet quick'
 
-# row_of NAME prints the row of a check, or that of a part in the same form. It fails if the name is unknown.
+# row_of NAME prints the row of a check. It fails if the name is unknown.
 row_of() {
-	local name rest check arguments set kind setup tags
+	local name rest
 	while read -r name rest; do
 		[[ $name != "$1" ]] || { echo "$name $rest"; return; }
 	done <<<"$check_table"
-	while read -r name check setup arguments; do
-		[[ $name == "$1" ]] || continue
-		read -r _ set kind _ tags _ <<<"$(row_of "$check")"
-		echo "$check $set $kind $setup $tags $arguments"
-		return
-	done <<<"$part_table"
 	return 1
 }
 
@@ -126,17 +96,15 @@ list_checks() {
 	done
 }
 
-# plan NAMES prints the name and the kind of each job that these checks and parts require, with the setup jobs first.
+# plan NAMES prints the name and the kind of each job that these checks require, with the setup jobs first.
 plan() {
-	local name check kind needs need setup='' checks=''
-	while read -r name _; do
+	local name kind needs need setup='' checks=''
+	while read -r name _ kind needs _; do
 		[[ " $1 " == *" $name "* ]] || continue
-		read -r check _ kind needs _ <<<"$(row_of "$name")"
-		[[ $check == "$name" || " $1 " != *" $check "* ]] || continue # The whole check runs this part.
 		checks+="$name $kind"$'\n'
 		for need in ${needs//,/ }; do
 			[[ " - $setup " == *" $need "* ]] || { setup+=" $need"; echo "$need setup"; }
 		done
-	done <<<"$check_table"$'\n'"$part_table"
+	done <<<"$check_table"
 	printf '%s' "$checks"
 }

@@ -65,5 +65,5 @@ run_suite() {
 # run_check NAME runs the function of the check if it has one, and otherwise its tests.
 run_check() {
 	row=$(row_of "$1") || return
-	if declare -F "check_${row%% *}" >/dev/null; then "check_${row%% *}"; else run_suite; fi
+	if declare -F "check_$1" >/dev/null; then "check_$1"; else run_suite; fi
 }
