@@ -213,7 +213,7 @@ func (s *ClusterStatus) addHints(now time.Time) {
 		return k.Route != MarkerRoute && k.Count > k.Unfinished && StaysUnknown(k.Since, now)
 	}) {
 		s.Hints = append(s.Hints, "add a lookup to the route, so that the gateway settles its unknown keys; "+
-			"if the route has one, the gateway's log says why it fails: see docs/gateway.md#lookups")
+			"if the route has one, the gateway's log says why it fails: see docs/lookups.md")
 	}
 	s.Hints = slices.Concat(s.Hints, s.explainWarnings(), s.explainStops())
 	var versions []string

@@ -44,7 +44,7 @@ func TestStatusUnknownKeys(t *testing.T) {
 		}
 		return out.String()
 	}
-	const command, lookup = "onced keys list --state unknown --all-tenants", "docs/gateway.md#lookups"
+	const command, lookup = "onced keys list --state unknown --all-tenants", "docs/lookups.md"
 	if got := show("healthy"); strings.Contains(got, command) || strings.Contains(got, lookup) {
 		t.Errorf("without unknown keys:\n%s", got)
 	}

@@ -33,12 +33,12 @@ func filesWith(t *testing.T, suffix string) map[string]string {
 	return files
 }
 
-// TestIndex checks that docs/README.md links to every page below docs, except those that only forward old links.
+// TestIndex checks that docs/README.md links to every page below docs.
 func TestIndex(t *testing.T) {
 	index := read(t, root+"/docs/README.md")
-	for path, text := range filesWith(t, ".md") {
+	for path := range filesWith(t, ".md") {
 		page, inDocs := strings.CutPrefix(path, root+"/docs/")
-		if inDocs && page != "README.md" && !strings.Contains(text, "\nThis page has moved to ") && !strings.Contains(index, "]("+page+")") {
+		if inDocs && page != "README.md" && !strings.Contains(index, "]("+page+")") {
 			t.Errorf("docs/README.md does not link to %s", page)
 		}
 	}
