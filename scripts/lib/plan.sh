@@ -25,6 +25,7 @@ vulnerabilities long untimed
 lint            ci   untimed npm-lint,pip-lint,npm,pip,npm-site,npm-vendure
 vet             ci   untimed
 differential    ci   untimed -               e2e           ./e2e/differential
+surface         ci   untimed -               e2e           ./e2e/surface
 manifests       all  untimed -               -             ./deploy/kubetest
 setup           -    untimed npm,pip
 quick           -    timed   -               -             ./...
@@ -35,7 +36,6 @@ frameworks      ci   timed   binary,npm,pip  nomsgpack,e2e -parallel=3 ./e2e/fra
 clients         ci   timed   binary,npm,pip
 java            ci   timed   binary
 releases        ci   timed   binary          e2e           ./e2e/releases
-surface         ci   timed   binary,npm      e2e           ./e2e/surface
 compose         ci   timed   binary          e2e,slow      ./e2e/compose
 chaos           all  timed
 race            all  timed
