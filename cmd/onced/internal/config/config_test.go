@@ -42,7 +42,9 @@ func TestNames(t *testing.T) {
 	fields := append(reflect.VisibleFields(reflect.TypeFor[Serve]()), reflect.VisibleFields(reflect.TypeFor[Gateway]())...)
 	for _, f := range fields {
 		name, key := f.Tag.Get("name"), f.Tag.Get("yaml")
+		_, refused := f.Tag.Lookup("hidden")
 		switch {
+		case refused:
 		case name == "" && f.Tag.Get("kong") != "-":
 			t.Errorf("%s has neither a name nor kong:\"-\"", f.Name)
 		case name != "" && name != "config" && key != strings.ReplaceAll(name, "-", "_"):

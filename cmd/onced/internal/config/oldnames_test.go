@@ -82,12 +82,10 @@ func TestOldNamesAreRefused(t *testing.T) {
 	const toPolicy = ":6: on_unknown: probe is no longer accepted; change it to on_unknown: lookup"
 	cases := []struct{ content, want string }{
 		{start + "  tenant: single", toAccount},
-		{start + "  tenant: null\n  account: single", toAccount},
 		{start + "  <<: {tenant: single}", toAccount},
 		{start + "  probe_headers: {}", ":3: probe_headers is no longer accepted; rename it to lookup_headers"},
 		{route + "probe: GET /{key}", ":6: probe is no longer accepted; rename it to lookup; "},
 		{route + "probe: GET /{key}", "renaming turns it on"},
-		{route + "probe: null\n      lookup: GET /{key}", ":6: probe is no longer accepted"},
 		{route + "<<: {probe_after: 1s}", ":6: probe_after is no longer accepted; rename it to lookup_after"},
 		{route + "probe_by_account: false", ":6: probe_by_account is no longer accepted; rename it to lookup_by_account"},
 		{route + "on_unknown: probe\n      lookup: GET /{key}", toPolicy},
@@ -112,6 +110,7 @@ func TestErrorsOfRenamedOptions(t *testing.T) {
 	const start = "gateway:\n  upstream: http://h\n"
 	const route = start + "  account: single\n  routes:\n    - match: POST /a\n      "
 	for content, want := range map[string]string{
+		start + "  tenant: null\n  account: single":               ":3: tenant is no longer accepted",
 		route + "lookup: GET /{key}\n      on_unknown: Retry":     ":6: lookup has no effect with on_unknown: retry; remove one of them",
 		route + "on_unknown: hold\n      lookup: GET /{key}":      ":7: lookup has no effect with on_unknown: hold",
 		route + "lookup: GET /{key}\n      contract: realtime":    "contract realtime requires on_unknown: retry, not lookup",

@@ -110,7 +110,7 @@ func TestAmbiguousFiles(t *testing.T) {
 	for content, want := range map[string]string{
 		"backup_interval: 1M":                                 `onced.yaml:1: invalid duration "1M": M can mean minutes or months`,
 		"\nmax_request_bytes: 1m":                             `onced.yaml:2: invalid size "1m": programs disagree`,
-		"gateway:\n\ttenant: single":                          "onced.yaml:2: a line is indented with a tab",
+		"gateway:\n\taccount: single":                         "onced.yaml:2: a line is indented with a tab",
 		"node_id: a\n# caf\xe9":                               "onced.yaml:2: the text is not in UTF-8",
 		"node_id: a\nlog_level:\u00a0info\njoin: b":           "onced.yaml:2: the line has a no-break space",
 		"```yaml\nnode_id: a\n```":                            "onced.yaml:1: the line belongs to Markdown",
