@@ -33,7 +33,7 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 		b, secret, c := newBank(t), rig.NewSecret(t), rig.NewCluster(t, 1, nil)
 		startNew(c)
 		b.wantOnce(t, payments("/pay", "guarded"), startStandalone(c, newStandalone(c, "current", secret, named(b.block(withOncePer(plainRoute("/pay"))), "shop"))))
-		earlier := newStandalone(c, "earlier", secret, b.block(plainRoute("/pay")))
+		earlier := newStandalone(c, "earlier", secret, withOldNames(b.block(plainRoute("/pay"))))
 		earlier.Binary = old
 		b.wantOnce(t, payments("/pay", "unguarded"), startStandalone(c, earlier))
 		c.Await([]string{"status"}, `a gateway of an earlier release has served the route "POST /pay" of the service shop without its guard`)
@@ -45,7 +45,7 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 				c.Nodes[0].Binary = old
 			}
 			startNew(c)
-			earlier := newStandalone(c, "earlier", secret, b.block(lookupRoute("/pay", "/charges"), plainRoute("/refund")))
+			earlier := newStandalone(c, "earlier", secret, withOldNames(b.block(lookupRoute("/pay", "/charges"), plainRoute("/refund"))))
 			earlier.Binary = old
 			first, second := payments("/pay", "first"), payments("/pay", "second")
 			b.wantOnce(t, first, startStandalone(c, earlier))
@@ -67,4 +67,23 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 			b.wantOnce(t, payments("/refund", "refund"), earlier)
 		})
 	}
+}
+
+// withOldNames changes a gateway block to the only names that releases before 1.0.0 know, and returns it.
+func withOldNames(block nodes.Settings) nodes.Settings {
+	rename := func(settings nodes.Settings, name, old string) {
+		if value, ok := settings[name]; ok {
+			settings[old] = value
+			delete(settings, name)
+		}
+	}
+	rename(block, "account", "tenant")
+	for _, route := range block["routes"].([]nodes.Settings) {
+		rename(route, "lookup", "probe")
+		rename(route, "lookup_after", "probe_after")
+		if route["on_unknown"] == "lookup" {
+			route["on_unknown"] = "probe"
+		}
+	}
+	return block
 }
