@@ -88,7 +88,7 @@ func TestMarkReachesOuterGuard(t *testing.T) {
 			if c.mark != "" {
 				handler = respondingWith(c.status, "body", "Onced-Outcome", c.mark)
 			}
-			service := protect(newKeeper(), handler, func(o *client.Options) { o.Tenant, o.MaxResponse = client.SingleTenant("all"), limit })
+			service := protect(newKeeper(), handler, func(o *client.Options) { o.Account, o.MaxResponse = client.SingleAccount("all"), limit })
 			for _, response := range []string{"first", "replay"} {
 				t.Run(fmt.Sprint(c, limit, response), func(t *testing.T) {
 					keeper := newKeeper()

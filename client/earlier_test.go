@@ -25,7 +25,7 @@ func (k afterGet) Get(ctx context.Context, r onced.GetRequest) (onced.Record, er
 
 func forAccount(name string) func(*client.Options) {
 	return func(o *client.Options) {
-		o.Tenant, o.Fingerprint = client.SingleTenant(name), func(*http.Request, []byte) string { return "same" }
+		o.Account, o.Fingerprint = client.SingleAccount(name), func(*http.Request, []byte) string { return "same" }
 	}
 }
 

@@ -228,7 +228,7 @@ func TestRouteKeepsTheOtherOptions(t *testing.T) {
 }
 
 func TestGuardsOfSeveralRoutes(t *testing.T) {
-	o := client.Options{Tenant: client.HeaderTenant("X-Account"), Optional: true}
+	o := client.Options{Account: client.HeaderAccount("X-Account"), Optional: true}
 	listing(onced.Guard{Label: "order"}, payPattern, "POST /orders/{order}/refund", "POST /gifts/{order}/pay")(&o)
 	handler := respondingWith(201, "")
 	mux := muxOf(handler, "POST /orders", payPattern, "POST /orders/{order}/refund")
@@ -470,10 +470,10 @@ func TestRefusalBehindAnotherMiddleware(t *testing.T) {
 
 func TestLoginAsTheTenant(t *testing.T) {
 	for across, want := range map[bool]int{false: http.StatusServiceUnavailable, true: http.StatusCreated} {
-		for _, tenant := range []func(*http.Request) (string, error){client.HeaderTenant("Authorization"), client.SingleTenant("token")} {
+		for _, tenant := range []func(*http.Request) (string, error){client.HeaderAccount("Authorization"), client.SingleAccount("token")} {
 			r := requestTo(payOrder7, "k")
 			r.Header.Set("Authorization", "Bearer token")
-			h := shop(clienttest.NewMemoryClient(), respondingWith(201, ""), func(o *client.Options) { o.Tenant, o.OncePer.AcrossAccounts = tenant, across })
+			h := shop(clienttest.NewMemoryClient(), respondingWith(201, ""), func(o *client.Options) { o.Account, o.OncePer.AcrossAccounts = tenant, across })
 			if w := do(h, r); w.Code != want {
 				t.Errorf("across accounts %t: got %d %s, want %d", across, w.Code, w.Body, want)
 			}

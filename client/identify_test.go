@@ -160,7 +160,7 @@ func TestUploadThatAnOuterHandlerHasParsed(t *testing.T) {
 }
 
 func TestMiddlewareUsedTwice(t *testing.T) {
-	once := client.Middleware(newKeeper(), client.Options{Tenant: client.HeaderTenant("X-Account")})
+	once := client.Middleware(newKeeper(), client.Options{Account: client.HeaderAccount("X-Account")})
 	echo := &charge{then: func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }}
 	for range 2 {
 		w := do(once(once(echo)), postTo(t, "/charge", "application/json", "{}"))

@@ -52,7 +52,7 @@ func respondingWith(status int, body string, headers ...string) *charge {
 }
 
 func protect(keeper onced.Keeper, c *charge, tune ...func(*client.Options)) http.Handler {
-	o := client.Options{Tenant: client.HeaderTenant("X-Account")}
+	o := client.Options{Account: client.HeaderAccount("X-Account")}
 	for _, f := range tune {
 		f(&o)
 	}
@@ -186,7 +186,7 @@ func TestMiddlewareRedirects(t *testing.T) {
 	paid := respondingWith(201, "{}")
 	mux := http.NewServeMux()
 	mux.Handle("POST /charge/", paid)
-	h := client.Middleware(newKeeper(), client.Options{Tenant: client.SingleTenant("acme")})(mux)
+	h := client.Middleware(newKeeper(), client.Options{Account: client.SingleAccount("acme")})(mux)
 	server := httptest.NewServer(h)
 	defer server.Close()
 	for i, body := range []string{"1", "1", "2"} {
@@ -246,7 +246,7 @@ func TestMiddlewareConflict(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("/", respondingWith(200, ""))
 	mux.Handle("/accounts/{id}/charge", respondingWith(201, ""))
-	h := client.Middleware(newKeeper(), client.Options{Tenant: client.HeaderTenant("X-Account")})(mux)
+	h := client.Middleware(newKeeper(), client.Options{Account: client.HeaderAccount("X-Account")})(mux)
 	first := chargeRequest(t.Context(), "k", "1")
 	first.URL.Path = "/accounts/s3cret/charge"
 	if w := do(h, first); w.Code != 201 {
@@ -452,7 +452,7 @@ func TestMiddlewareHidesRecord(t *testing.T) {
 	record := &onced.Record{State: onced.StateUnknown, Token: 987654321, Owner: "the-owner", Fingerprint: "the-fingerprint"}
 	for _, info := range onced.Codes {
 		keeper := refusingKeeper{newKeeper(), onced.Problem{Code: info.Code, Detail: "why", Record: record}}
-		w := do(client.Middleware(keeper, client.Options{Tenant: client.SingleTenant("acme")})(respondingWith(201, "")), chargeRequest(t.Context(), "k", "1"))
+		w := do(client.Middleware(keeper, client.Options{Account: client.SingleAccount("acme")})(respondingWith(201, "")), chargeRequest(t.Context(), "k", "1"))
 		for _, secret := range []string{"987654321", "the-owner", "the-fingerprint"} {
 			if strings.Contains(w.Body.String(), secret) {
 				t.Errorf("%s: the response contains %s: %s", info.Code, secret, w.Body)
@@ -490,7 +490,7 @@ func TestMiddlewareDescribesRequest(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			keeper, mux := newKeeper(), http.NewServeMux()
-			once := client.Middleware(keeper, client.Options{Tenant: client.SingleTenant("acme")})
+			once := client.Middleware(keeper, client.Options{Account: client.SingleAccount("acme")})
 			var h http.Handler = mux
 			switch {
 			case c.around:

@@ -58,7 +58,7 @@ func TestObservedRequestsDoNotChange(t *testing.T) {
 	defer plain.Close()
 	observed := httptest.NewServer(protect(newKeeper(), echo, observing, func(o *client.Options) {
 		o.MaxRequest = 10
-		o.Tenant = func(r *http.Request) (string, error) { return r.Header["X-Account"][0], nil }
+		o.Account = func(r *http.Request) (string, error) { return r.Header["X-Account"][0], nil }
 	}))
 	defer observed.Close()
 	for _, c := range []struct {

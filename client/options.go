@@ -44,8 +44,6 @@ type Options struct {
 	// client. Use the result of your authentication. An error or "" rejects the request. See HeaderAccount and
 	// SingleAccount.
 	Account func(*http.Request) (string, error)
-	// Tenant is the old name of Account. Set only one of them.
-	Tenant func(*http.Request) (string, error)
 	// Key returns the ID of a request's operation, such as a form field or the ID of a webhook's event. nil means the
 	// Idempotency-Key header. The function gets a copy of the request, so it can read the body or call FormValue. ""
 	// means that the request has no key. After an error, nothing runs, and the client gets a 503, or the error if it
@@ -151,13 +149,8 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	switch {
-	case o.Account == nil && o.Tenant == nil:
+	if o.Account == nil {
 		panic("client: Middleware requires Options.Account")
-	case o.Account == nil:
-		o.Account, o.Tenant = o.Tenant, nil
-	case o.Tenant != nil:
-		panic("client: Options.Tenant is the old name of Options.Account, which is set too; remove one of them")
 	}
 	if o.Methods == nil {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
@@ -217,9 +210,3 @@ func HeaderAccount(name string) func(*http.Request) (string, error) {
 func SingleAccount(name string) func(*http.Request) (string, error) {
 	return func(*http.Request) (string, error) { return name, nil }
 }
-
-// HeaderTenant is the old name of [HeaderAccount].
-func HeaderTenant(name string) func(*http.Request) (string, error) { return HeaderAccount(name) }
-
-// SingleTenant is the old name of [SingleAccount].
-func SingleTenant(name string) func(*http.Request) (string, error) { return SingleAccount(name) }

@@ -64,7 +64,7 @@ const noReports = "[] map[]"
 type wrapper = func(http.Handler) http.Handler
 
 func middlewareWith(keeper onced.Keeper, tune ...func(*client.Options)) wrapper {
-	o := client.Options{Tenant: client.HeaderTenant("X-Account")}
+	o := client.Options{Account: client.HeaderAccount("X-Account")}
 	for _, f := range tune {
 		f(&o)
 	}

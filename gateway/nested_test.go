@@ -20,7 +20,7 @@ func TestMiddlewareBehindTheGateway(t *testing.T) {
 	}{{"", onced.Guard{}, 504}, {"shop", onced.Guard{Label: "order", Name: "POST /orders/{}/pay"}, 409}, {"shop", onced.Guard{}, 200}} {
 		keeper := newHookedKeeper()
 		service := httptest.NewServer(client.Middleware(keeper, client.Options{
-			Tenant: client.HeaderTenant("X-Account"), Scope: func(*http.Request) string { return c.scope }, OncePer: c.guard,
+			Account: client.HeaderAccount("X-Account"), Scope: func(*http.Request) string { return c.scope }, OncePer: c.guard,
 			Labels: func(*http.Request) (client.Labels, error) { return client.Labels{"order": 7}, nil },
 		})(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})))
 		t.Cleanup(service.Close)

@@ -54,7 +54,7 @@ var adapters = map[string]adapter{
 	},
 	"middleware": func(_ *testing.T, k onced.Keeper, lease time.Duration, service http.Handler) http.Handler {
 		return client.Middleware(k, client.Options{
-			Tenant: client.SingleTenant("default"), OnLapse: onced.Retry, Lease: lease, CallTimeout: callTimeout,
+			Account: client.SingleAccount("default"), OnLapse: onced.Retry, Lease: lease, CallTimeout: callTimeout,
 		})(service)
 	},
 }

@@ -16,7 +16,7 @@ func refuse(r *http.Request, id string, err error) (reserve onced.ReserveRequest
 		reserve = r
 		return onced.ReserveResult{}, onced.Problemf(onced.CodeRateLimited, "")
 	}}
-	options := client.Options{Tenant: client.SingleTenant("acme"), Key: func(*http.Request) (string, error) { return id, err }}
+	options := client.Options{Account: client.SingleAccount("acme"), Key: func(*http.Request) (string, error) { return id, err }}
 	w = httptest.NewRecorder()
 	client.Middleware(keeper, options)(http.NotFoundHandler()).ServeHTTP(w, r)
 	return reserve, w

@@ -116,7 +116,7 @@ func TestFingerprints(t *testing.T) {
 			got = r.Fingerprint
 			return onced.ReserveResult{}, onced.Problemf(onced.CodeRateLimited, "")
 		}}
-		client.Middleware(keeper, client.Options{Tenant: client.SingleTenant("acme")})(http.NotFoundHandler()).ServeHTTP(httptest.NewRecorder(), r)
+		client.Middleware(keeper, client.Options{Account: client.SingleAccount("acme")})(http.NotFoundHandler()).ServeHTTP(httptest.NewRecorder(), r)
 		if got != c.Fingerprint {
 			t.Errorf("got fingerprint %s, want %s", got, c.Fingerprint)
 		}
@@ -248,7 +248,7 @@ func TestResponses(t *testing.T) {
 		}
 		defer keeper.Close(t.Context())
 		options := client.Options{
-			Tenant: client.SingleTenant("acme"), KeepHeaders: c.Options.KeepHeaders, Optional: c.Options.Optional,
+			Account: client.SingleAccount("acme"), KeepHeaders: c.Options.KeepHeaders, Optional: c.Options.Optional,
 			MaxRequest: c.Options.MaxRequest, MaxResponse: c.Options.MaxResponse, OmitResponse: c.Options.OmitResponse,
 		}
 		if c.Options.OnLapse == "retry" {

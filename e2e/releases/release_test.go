@@ -73,6 +73,9 @@ func (r release) build(t *testing.T, source string, flags ...string) programs {
 		text, err := os.ReadFile(file)
 		must(t, err)
 		text = bytes.ReplaceAll(text, []byte("github.com/onced/onced"), []byte(strings.TrimSpace(module)))
+		if !r.since(level10) { // These releases have only the old names.
+			text = bytes.ReplaceAll(text, []byte("Account: client.HeaderAccount("), []byte("Tenant: client.HeaderTenant("))
+		}
 		write(t, filepath.Join(source, "e2e", file), string(text))
 	}
 	p := programs{middleware: goBuild(t, source, "./e2e/middleware", flags...)}

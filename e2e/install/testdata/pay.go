@@ -23,7 +23,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	protect := client.Middleware(cluster, client.Options{Tenant: client.SingleTenant("default")})
+	protect := client.Middleware(cluster, client.Options{Account: client.SingleAccount("default")})
 	request := httptest.NewRequest(http.MethodPost, "/charge", strings.NewReader(`{"order":"go","amount":1299}`))
 	request.Header.Set("Idempotency-Key", "go")
 	response := httptest.NewRecorder()

@@ -15,7 +15,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	once := client.Middleware(cluster, client.Options{Tenant: client.SingleTenant("default")})
+	once := client.Middleware(cluster, client.Options{Account: client.SingleAccount("default")})
 	charge := once(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Println("charging the card")
 		fmt.Fprint(w, "ch_1")

@@ -19,7 +19,7 @@ func addStepsAndGuards(mux *http.ServeMux, cluster *client.Client, service strin
 	find := func(ctx context.Context, _ client.Question) (string, error) {
 		return callService(ctx, service, http.MethodGet, "/lookup?key=found", "")
 	}
-	base := client.Options{Tenant: client.HeaderTenant("X-Account"), Lease: 5 * time.Second, Timeout: time.Hour}
+	base := client.Options{Account: client.HeaderAccount("X-Account"), Lease: 5 * time.Second, Timeout: time.Hour}
 
 	options := base
 	options.Steps = true

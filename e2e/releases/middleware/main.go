@@ -32,7 +32,7 @@ func main() {
 	}
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: *service})
 	proxy.Transport = &http.Transport{DisableKeepAlives: true, DisableCompression: true}
-	options := client.Options{Tenant: client.HeaderTenant("X-Account"), Lease: 24 * time.Hour}
+	options := client.Options{Account: client.HeaderAccount("X-Account"), Lease: 24 * time.Hour}
 	protected := client.Middleware(cluster, options)(proxy)
 	options.Scope = func(r *http.Request) string { return r.URL.Path }
 

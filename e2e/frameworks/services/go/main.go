@@ -32,7 +32,7 @@ func main() {
 		log.Fatal(err)
 	}
 	protect := func(tenant func(*http.Request) (string, error), next http.Handler, more ...func(*client.Options)) http.Handler {
-		options := client.Options{Tenant: tenant, Lease: lease, Logger: slog.Default()}
+		options := client.Options{Account: tenant, Lease: lease, Logger: slog.Default()}
 		for _, change := range more {
 			change(&options)
 		}
@@ -51,8 +51,8 @@ func main() {
 	mux.Handle("/charges/", http.StripPrefix("/charges", payments))
 	mux.Handle("/refunds/", http.StripPrefix("/refunds", payments))
 	mux.Handle("POST /upload", protect(account, http.HandlerFunc(upload)))
-	mux.Handle("POST /late", protect(client.SingleTenant("default"), requireLogin(pay)))
-	alice, note := client.SingleTenant("alice"), http.HandlerFunc(payWithNote)
+	mux.Handle("POST /late", protect(client.SingleAccount("default"), requireLogin(pay)))
+	alice, note := client.SingleAccount("alice"), http.HandlerFunc(payWithNote)
 	mux.Handle("POST /id/parsed", parseFirst(protect(alice, note, byID)))
 	mux.Handle("POST /id/unparsed", protect(alice, note, byID))
 	mux.Handle("POST /id/optional", protect(alice, note, byID, func(o *client.Options) { o.Optional = true }))

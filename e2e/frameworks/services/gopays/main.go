@@ -36,7 +36,7 @@ func main() {
 
 	for name, route := range routes {
 		o := client.Options{
-			Tenant: client.HeaderTenant("X-Account"), Scope: func(*http.Request) string { return "shop" }, Logger: slog.Default(),
+			Account: client.HeaderAccount("X-Account"), Scope: func(*http.Request) string { return "shop" }, Logger: slog.Default(),
 			Timeout: timeout, Lease: lease, Retention: route.Retention * time.Second, Steps: route.Steps, Mode: route.Mode,
 		}
 		if route.Pays {
