@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/wire"
+	"github.com/onced/onced/protect"
 )
 
 var _ onced.Lookups = (*Client)(nil)
@@ -42,13 +43,15 @@ func (r *request) markByLookup(byLookup bool) {
 	}
 }
 
-var unknownField = regexp.MustCompile(`"(lookup|steps?|labels|observe_guards|pays|operation)" is unknown`)
+var unknownField = regexp.MustCompile(`"(lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown`)
 
-// explainOldNode replaces the error with which a node of an earlier release refuses a lookup, steps, labels, pays, or a
-// named operation.
+// explainOldNode replaces the error of a node that does not know a field of a reserve, which would blame the request.
 func explainOldNode(err error) error {
-	if onced.CodeOf(err) != onced.CodeInvalidRequest || !unknownField.MatchString(onced.AsProblem(err).Detail) {
+	if onced.CodeOf(err) != onced.CodeInvalidRequest {
 		return err
 	}
-	return unavailable("a node is too old for lookups, steps, labels, pays, or named operations, so nothing was started; upgrade all nodes")
+	if unknown := unknownField.FindString(onced.AsProblem(err).Detail); unknown != "" {
+		return protect.NodeTooOld(unknown)
+	}
+	return err
 }

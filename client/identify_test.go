@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"mime/multipart"
@@ -131,6 +132,37 @@ func TestReplayIsNotSentUnchecked(t *testing.T) {
 	h := mounted(protect(unreadable{newKeeper()}, respondingWith(http.StatusCreated, "")))
 	wantStatuses(t, h, http.StatusCreated, "/charges/json")
 	wantStatuses(t, h, http.StatusServiceUnavailable, "/refunds/json")
+}
+
+// ownerless is a Keeper whose replays have no owner, like those of nodes before 1.2.0.
+type ownerless struct{ unreadable }
+
+func (k ownerless) Get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
+	return k.Keeper.Get(ctx, r)
+}
+
+func TestReplayOfOldNodeIsRefused(t *testing.T) {
+	var log bytes.Buffer
+	h := mounted(protect(ownerless{unreadable{newKeeper()}}, respondingWith(http.StatusCreated, ""), logging(&log)))
+	wantStatuses(t, h, http.StatusCreated, "/charges/json")
+	wantStatuses(t, h, http.StatusServiceUnavailable, "/charges/json", "/refunds/json")
+	wantText(t, log.String(), "upgrade all nodes to 1.3.0 or later")
+}
+
+// imported is a Keeper whose records have no owner either.
+type imported struct{ unreadable }
+
+func (k imported) Get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
+	rec, err := k.Keeper.Get(ctx, r)
+	rec.Owner = ""
+	return rec, err
+}
+
+func TestRecordWithoutOwnerIsReplayed(t *testing.T) {
+	handler := respondingWith(http.StatusCreated, "")
+	h := mounted(protect(imported{unreadable{newKeeper()}}, handler))
+	wantStatuses(t, h, http.StatusCreated, "/charges/json", "/charges/json")
+	expectRuns(t, handler, 1)
 }
 
 func TestUploadThatAnOuterHandlerHasParsed(t *testing.T) {

@@ -30,7 +30,6 @@ type request struct {
 
 	once      bool // do not repeat the request if a part of it may have been sent
 	unlimited bool // ignore Config.Rounds
-	optional  bool // succeed without a result if the node does not have the endpoint
 	begins    bool // it is the reserve of an operation, which a long outage refuses at once
 
 	mayWithholdWait bool // see call.withholdsWait
@@ -125,8 +124,6 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 		return role, &failure{problem: unavailable("the response from %s is incomplete: %v", node, cause(ctx, err))}
 	case int64(len(data)) > limit:
 		return role, tooLong(node, limit)
-	case r.optional && response.StatusCode == http.StatusNotFound && strings.HasPrefix(response.Header.Get("Content-Type"), wire.ProblemType):
-		return role, nil
 	case response.StatusCode == http.StatusServiceUnavailable:
 		if id, ok := wire.DecodeRefusal(data); ok {
 			return "", c.binding.refused(node, cluster, id, true)

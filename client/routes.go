@@ -10,16 +10,16 @@ import (
 
 var _ onced.RouteTable = (*Client)(nil)
 
-// ListRoutes implements onced.RouteTable. For a node of an earlier release, the list is empty and not Checked.
+// ListRoutes implements onced.RouteTable.
 func (c *Client) ListRoutes(ctx context.Context) (list onced.RouteList, err error) {
-	err = c.doPlain(ctx, &request{method: http.MethodGet, path: "/v1/routes", optional: true}, &list)
+	err = c.doPlain(ctx, &request{method: http.MethodGet, path: "/v1/routes"}, &list)
 	return list, err
 }
 
-// ClaimRoutes implements onced.RouteTable. For a node of an earlier release, the list is empty and not Checked.
+// ClaimRoutes implements onced.RouteTable.
 func (c *Client) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (list onced.RouteList, err error) {
 	body := wire.EncodePlain(wire.Claims{Routes: claims})
-	err = c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes", body: body, optional: true}, &list)
+	err = c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes", body: body}, &list)
 	return list, err
 }
 

@@ -30,7 +30,7 @@ type probeResult struct {
 // probe asks an address for its cluster. It does not reuse the connection, so that a load balancer picks another node
 // the next time. It fails only if there is no response.
 func (c *Client) probe(ctx context.Context, node string, timeout time.Duration, check *nodeCheck) (p probeResult, f *failure) {
-	for _, path := range []string{"/readyz", "/v1/cluster"} { // Earlier releases name their cluster only in the second.
+	for _, path := range []string{"/readyz", "/v1/cluster"} { // The second works behind a proxy that drops headers.
 		status := 0
 		r := &request{method: http.MethodGet, path: path, probe: func(response *http.Response) {
 			status = response.StatusCode

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -87,47 +86,32 @@ func TestFormOrder(t *testing.T) {
 	gw.expectRuns(1)
 }
 
-// apiKeeper leaves the owner out of replays, like the HTTP API.
-type apiKeeper struct{ onced.Keeper }
-
-func (k apiKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	result, err := k.Keeper.Reserve(ctx, r)
-	if result.Replayed {
-		result.Record.Owner = ""
-	}
-	return result, err
-}
-
 func TestDifferingReplays(t *testing.T) {
-	for name, keeper := range map[string]onced.Keeper{"in a node": newHookedKeeper(), "standalone": apiKeeper{newHookedKeeper()}} {
-		t.Run(name, func(t *testing.T) {
-			var counted atomic.Int32
-			log := newLogBuffer()
-			deps := Deps{Keeper: keeper, Logger: slog.New(slog.NewTextHandler(log, nil)), Observe: func(e Event) {
-				if e.Differs && e.Outcome == Replayed && e.Route == "POST /charge" {
-					counted.Add(1)
-				}
-			}}
-			gw := startGateway(t, startUpstream(t, respondWith(created)), deps, Route{
-				Match: "POST /charge", KeyFrom: []routes.KeySource{{"body:/id"}, {"form:id"}}, Fingerprint: routes.Fingerprint{OnlyFields: []string{"/id", "form:id"}},
-			})
-			for _, step := range []struct {
-				body, header string
-				want         int
-			}{
-				{`{"id":7,"status":"paid"}`, jsonHeader, 0}, {`{"status": "paid", "id": 7}`, jsonHeader, 0}, {`{"id":7,"status":"refunded"}`, jsonHeader, 1},
-				{"id=7&status=paid", formHeader, 1}, {"status=paid&id=7", formHeader, 1}, {"id=7&status=refunded", formHeader, 2},
-			} {
-				gw.send(charge("", step.body, step.header)).expect(t, 201, "")
-				if logged := log.count("differs from the first one outside only_fields"); logged != step.want || int(counted.Load()) != step.want {
-					t.Fatalf("after %s: %d events and %d lines, want %d\n%s", step.body, counted.Load(), logged, step.want, log)
-				}
-			}
-			gw.expectRuns(2)
-			if strings.Contains(log.String(), "refunded") {
-				t.Errorf("the log contains the request:\n%s", log)
-			}
-		})
+	var counted atomic.Int32
+	log := newLogBuffer()
+	deps := Deps{Logger: slog.New(slog.NewTextHandler(log, nil)), Observe: func(e Event) {
+		if e.Differs && e.Outcome == Replayed && e.Route == "POST /charge" {
+			counted.Add(1)
+		}
+	}}
+	gw := startGateway(t, startUpstream(t, respondWith(created)), deps, Route{
+		Match: "POST /charge", KeyFrom: []routes.KeySource{{"body:/id"}, {"form:id"}}, Fingerprint: routes.Fingerprint{OnlyFields: []string{"/id", "form:id"}},
+	})
+	for _, step := range []struct {
+		body, header string
+		want         int
+	}{
+		{`{"id":7,"status":"paid"}`, jsonHeader, 0}, {`{"status": "paid", "id": 7}`, jsonHeader, 0}, {`{"id":7,"status":"refunded"}`, jsonHeader, 1},
+		{"id=7&status=paid", formHeader, 1}, {"status=paid&id=7", formHeader, 1}, {"id=7&status=refunded", formHeader, 2},
+	} {
+		gw.send(charge("", step.body, step.header)).expect(t, 201, "")
+		if logged := log.count("differs from the first one outside only_fields"); logged != step.want || int(counted.Load()) != step.want {
+			t.Fatalf("after %s: %d events and %d lines, want %d\n%s", step.body, counted.Load(), logged, step.want, log)
+		}
+	}
+	gw.expectRuns(2)
+	if strings.Contains(log.String(), "refunded") {
+		t.Errorf("the log contains the request:\n%s", log)
 	}
 }
 

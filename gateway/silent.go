@@ -1,8 +1,6 @@
 package gateway
 
 import (
-	"context"
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/protect"
@@ -26,15 +24,6 @@ func ownerSuffix(c routes.Comparison) (suffix string) {
 func (o *operation) noteDifference(rec onced.Record) {
 	if !o.policy.HasOnlyFields() {
 		return
-	}
-	if rec.Owner == "" { // Nodes before 1.2.0 do not send it with a replay.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), o.g.RequestTimeout)
-		defer cancel()
-		var err error
-		if rec, err = o.g.Keeper.Get(ctx, onced.GetRequest{ID: o.id}); err != nil {
-			o.log.Warn("gateway: a replayed request cannot be compared with the first one outside only_fields", o.keyAttrs("error", err)...)
-			return
-		}
 	}
 	if o.differs = protect.WitnessesDiffer(rec.Owner, o.reservation.Request.OwnerSuffix); o.differs {
 		o.log.Warn("gateway: a replayed request differs from the first one outside only_fields, and did not run; if it is another operation, add what differs to key_from",

@@ -50,15 +50,34 @@ func reserveTagged(ctx context.Context, k onced.Keeper, r onced.ReserveRequest) 
 		found = onced.AsProblem(err).Record
 	case result.Replayed && result.Record.Owner != "":
 		found = &result.Record
-	case result.Replayed: // Nodes before 1.2.0 do not send the owner with a replay.
-		rec, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
-		if err != nil && onced.CodeOf(err) != onced.CodeKeyNotFound { // Otherwise, the record has just expired.
+	case result.Replayed:
+		if err := checkOwnerless(ctx, k, r.ID); err != nil {
 			return onced.ReserveResult{}, err
 		}
-		found = &rec
 	}
 	if found != nil && onced.TagsDiffer(found.Owner, r.OwnerSuffix) {
 		return onced.ReserveResult{}, onced.ConflictWith(*found)
 	}
 	return result, err
+}
+
+// checkOwnerless verifies that the record of a replay without an owner has none, like an imported one. A node before
+// 1.2.0 leaves out every owner, so its replay could be the response to another request.
+func checkOwnerless(ctx context.Context, k onced.Keeper, id onced.ID) error {
+	rec, err := k.Get(ctx, onced.GetRequest{ID: id})
+	switch {
+	case onced.CodeOf(err) == onced.CodeKeyNotFound: // The record has just expired.
+		return nil
+	case err != nil:
+		return err
+	case rec.Owner != "":
+		return NodeTooOld("its replay has no owner")
+	}
+	return nil
+}
+
+// NodeTooOld returns the error for a reserve whose response shows that the node's release is not supported.
+func NodeTooOld(evidence string) error {
+	return onced.Problemf(onced.CodeUnavailable,
+		"a node is too old (%s), so nothing was started; upgrade all nodes to 1.3.0 or later", evidence)
 }

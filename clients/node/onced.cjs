@@ -461,20 +461,25 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps, labels, pays, or named operations.
+ * Returns the error for a reserve whose response shows that the node's release is not supported.
+ * @param {string} evidence
+ * @returns {Error}
+ */
+function nodeTooOld(evidence) {
+  const detail = `a node is too old (${evidence}), so nothing was started; upgrade all nodes to 1.3.0 or later`
+  return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
+}
+
+const unknownField = /"(?:lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown/
+
+/**
+ * Replaces the error of a node that does not know a field of a reserve, which would blame the request.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
-  const [, field] = /"(operation|pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
-  if (error.code === 'invalid_request' && field) {
-    const feature = { operation: 'named operations', pays: 'pays' }[field] ?? 'labels and guards'
-    const detail = `the nodes need an upgrade for ${feature}; nothing was started: ${error.detail}`
-    return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
-  }
-  if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
-  const detail = `the nodes need an upgrade for lookups and steps: ${error.detail}`
-  return Object.assign(new OncedError(error.code, detail), { fromNode: true })
+  const unknown = error.code === 'invalid_request' && unknownField.exec(error.detail)
+  return unknown ? nodeTooOld(unknown[0]) : error
 }
 
 // ---- hosting.cjs ----------------------------------------------------------------------------------------------------
@@ -978,7 +983,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
       if (signal.aborted) return
       if (failures === 0) {
         log.warn(`onced: the background ${noun}s of ${JSON.stringify(query.name)} have paused; check that the ` +
-          `nodes are up, and upgrade them if they do not know ${noun}s: ${error}`)
+          `nodes are up: ${error}`)
       }
       pause = Math.min(500 * 2 ** failures++, maxPause)
     }
@@ -1102,7 +1107,7 @@ class Binding {
   /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
   async probe(index, timeout, signal) {
     let status
-    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
+    for (const path of ['/readyz', '/v1/cluster']) { // The second works behind a proxy that drops headers.
       const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
       if (result.error || result.identity) return result
       const { cluster_id: cluster, members } = result.json ?? {}
@@ -1227,7 +1232,7 @@ function sighted(seen, identity) {
   return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
 }
 
-/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
+/** Returns the identity in a response. A refusal has it too, in case a proxy drops headers. */
 function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
   if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
   return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
@@ -3101,12 +3106,22 @@ class Operation {
       this.#extended(sent, granted)
     } else if (granted.owner) {
       this.#compareTags(granted)
-    } else if (id.needsTag) { // Nodes before 1.2.0 do not send the owner with a replay.
-      this.#compareTags(await client.get(key, this.options).catch(error => {
-        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
-      }))
+    } else if (id.needsTag) {
+      await this.#checkOwnerless()
     }
     return granted
+  }
+
+  /**
+   * Verifies that the record of a replay without an owner has none, like an imported one. A node before 1.2.0 leaves out
+   * every owner, so its replay could be the response to another request.
+   * @returns {Promise<void>}
+   */
+  async #checkOwnerless() {
+    const record = await this.client.get(this.id.key, this.options).catch(error => {
+      if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+    })
+    if (record?.owner) throw nodeTooOld('its replay has no owner')
   }
 
   /**
@@ -5241,7 +5256,9 @@ class MemoryClient extends Client {
       }
       if (record.order_status === 'paid') throw orderRefusal('guard_already_done')
       const runsAgain = step && options.onLapse === 'retry' && response?.body_omitted
-      if (state === 'completed' && !runsAgain) return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
+      if (state === 'completed' && !runsAgain) {
+        return { outcome: 'replayed', replayed: true, owner: record.owner, response: structuredClone(response) }
+      }
       if (state === 'in_progress' || entry.isAsked) {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
@@ -8259,4 +8276,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.4ad913bedef461d4')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.f44fc6c12e512657')] ??= module.exports

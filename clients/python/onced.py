@@ -1870,7 +1870,7 @@ class _Binding:
             node.trusted_until = time.monotonic() + _TRUST_TIME
 
     def observe(self, node: _Node, status: int, headers: Any) -> _Identity | None:
-        """Returns the identity in the headers of a response. Earlier releases and proxies send none."""
+        """Returns the identity in the headers of a response. Proxies send none."""
         members = headers.get("onced-members", "")
         identity = _Identity(headers.get("onced-cluster", ""), int(members)) if members.isdecimal() else None
         if identity or status < 500:  # The error of a proxy says nothing about its nodes.
@@ -1889,7 +1889,7 @@ class _Binding:
         Also reports whether the address is mute."""
         token = getattr(self.client(), "token", "")
         headers = {"Connection": "close", **({"Authorization": f"Bearer {token}"} if token else {})}
-        for path in "/readyz", "/v1/cluster":  # Earlier releases name their cluster only in the second.
+        for path in "/readyz", "/v1/cluster":  # The second works behind a proxy that drops headers.
             status, reply_headers, data = node.send(node.connect(timeout), "GET", path, headers, None, timeout)
             identity, body = self.observe(node, status, reply_headers), _json_object(data)
             if not identity and status == 200 and isinstance(body.get("cluster_id"), str):
@@ -2618,6 +2618,7 @@ _MAX_GUARD_NAME = 512  # bytes
 _GUARD_OPTIONS = "once_per", "one_at_a_time"
 _LABEL_NAME = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
 _JOINED_PLACEHOLDER = re.compile(r"(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])")
+_UNKNOWN_FIELD = re.compile('"(lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown')
 _UUID = re.compile("[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}")
 _LABEL_NAME_RULE = "a letter, and then up to 63 letters, digits, dots, underscores, or hyphens"
 
@@ -2746,13 +2747,12 @@ def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _explain_old_node(error: OncedError) -> OncedError:
-    """Replaces the error with which a node of an earlier release refuses labels, pays, or a named operation."""
-    unknown = error.code == "invalid_request" and re.search('"(labels|pays|operation)" is unknown', error.detail)
+    """Replaces the error of a node that does not know a field of a reserve, which would blame the request."""
+    unknown = error.code == "invalid_request" and _UNKNOWN_FIELD.search(error.detail)
     if not unknown:
         return error
-    feature = {"labels": "labels and guards", "pays": "pays", "operation": "named operations"}[unknown[1]]
-    explained = OncedError("unavailable", f"the nodes need an upgrade, because they do not support {feature} "
-                           f"({error.detail})", retry_after=1)
+    detail = f"a node is too old ({unknown[0]}), so nothing was started; upgrade all nodes to 1.3.0 or later"
+    explained = OncedError("unavailable", detail, retry_after=1)
     explained.uncertain = error.uncertain
     return explained
 
@@ -3991,9 +3991,6 @@ class _SettlingOperation(Operation):
             except _Asked as asked:
                 question = asked.question
             except OncedError as error:
-                if error.code == "invalid_request" and _is_from_older_release(error):
-                    raise OncedError("unavailable", "the nodes need an upgrade, because they do not support lookups and "
-                                     f"steps ({error.detail})", retry_after=1) from error
                 record = error.record  # There is none if a step must wait for another one.
                 if error.code == "outcome_unknown" and self.outcome is None and "token" in record:
                     self.notice(record["token"], record["attempt"], record.get("unknown_reason") or error.detail)
@@ -4064,10 +4061,6 @@ class _SettlingOperation(Operation):
         if self.policy.on_unknown:
             outcome = UnknownOutcome(self.key, self.target["scope"], self.target["account"], step, attempt, reason)
             _notify(self.client, self.policy.on_unknown, outcome, token, self.loop)
-
-
-def _is_from_older_release(error: OncedError) -> bool:
-    return "unknown" in error.detail and any(f'"{field}"' in error.detail for field in ("lookup", "steps", "timeout"))
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -5166,9 +5159,7 @@ class _Polling:
                 pause, failures = self.poll(running) if len(running) < self.slots else 0.05, 0
             except Exception as error:
                 if not failures:
-                    refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
-                    self.client.log.warning("the %s %r cannot run in the background; trying again: %s%s", self.kind, self.name,
-                                            error, "; nodes of older releases need an upgrade" if refused else "")
+                    self.client.log.warning("the %s %r cannot run in the background; trying again: %s", self.kind, self.name, error)
                 pause, failures = min(2.0 ** min(failures, 10), self.max_pause), failures + 1
 
     def poll(self, running: list[threading.Thread]) -> float:

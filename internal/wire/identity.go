@@ -27,7 +27,7 @@ type Identity struct {
 }
 
 // IdentityOf returns the identity in the headers of a response. ok is false if there is none, because the response
-// comes from an earlier release or from a proxy.
+// comes from a proxy, or a proxy has dropped the headers.
 func IdentityOf(h http.Header) (id Identity, ok bool) {
 	members, err := strconv.ParseUint(h.Get(MembersHeader), 10, 16)
 	if err != nil {

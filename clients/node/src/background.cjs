@@ -143,7 +143,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
       if (signal.aborted) return
       if (failures === 0) {
         log.warn(`onced: the background ${noun}s of ${JSON.stringify(query.name)} have paused; check that the ` +
-          `nodes are up, and upgrade them if they do not know ${noun}s: ${error}`)
+          `nodes are up: ${error}`)
       }
       pause = Math.min(500 * 2 ** failures++, maxPause)
     }

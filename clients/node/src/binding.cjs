@@ -118,7 +118,7 @@ class Binding {
   /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
   async probe(index, timeout, signal) {
     let status
-    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
+    for (const path of ['/readyz', '/v1/cluster']) { // The second works behind a proxy that drops headers.
       const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
       if (result.error || result.identity) return result
       const { cluster_id: cluster, members } = result.json ?? {}
@@ -243,7 +243,7 @@ function sighted(seen, identity) {
   return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
 }
 
-/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
+/** Returns the identity in a response. A refusal has it too, in case a proxy drops headers. */
 function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
   if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
   return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined

@@ -49,20 +49,25 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps, labels, pays, or named operations.
+ * Returns the error for a reserve whose response shows that the node's release is not supported.
+ * @param {string} evidence
+ * @returns {Error}
+ */
+function nodeTooOld(evidence) {
+  const detail = `a node is too old (${evidence}), so nothing was started; upgrade all nodes to 1.3.0 or later`
+  return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
+}
+
+const unknownField = /"(?:lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown/
+
+/**
+ * Replaces the error of a node that does not know a field of a reserve, which would blame the request.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
-  const [, field] = /"(operation|pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
-  if (error.code === 'invalid_request' && field) {
-    const feature = { operation: 'named operations', pays: 'pays' }[field] ?? 'labels and guards'
-    const detail = `the nodes need an upgrade for ${feature}; nothing was started: ${error.detail}`
-    return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
-  }
-  if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
-  const detail = `the nodes need an upgrade for lookups and steps: ${error.detail}`
-  return Object.assign(new OncedError(error.code, detail), { fromNode: true })
+  const unknown = error.code === 'invalid_request' && unknownField.exec(error.detail)
+  return unknown ? nodeTooOld(unknown[0]) : error
 }
 
-module.exports = { checkName, explainRefusal, readOperationOptions }
+module.exports = { checkName, explainRefusal, nodeTooOld, readOperationOptions }

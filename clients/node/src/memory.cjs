@@ -153,7 +153,9 @@ class MemoryClient extends Client {
       }
       if (record.order_status === 'paid') throw orderRefusal('guard_already_done')
       const runsAgain = step && options.onLapse === 'retry' && response?.body_omitted
-      if (state === 'completed' && !runsAgain) return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
+      if (state === 'completed' && !runsAgain) {
+        return { outcome: 'replayed', replayed: true, owner: record.owner, response: structuredClone(response) }
+      }
       if (state === 'in_progress' || entry.isAsked) {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)

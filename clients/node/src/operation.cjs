@@ -4,6 +4,7 @@
 const { randomUUID } = require('node:crypto')
 const { completion } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
+const { nodeTooOld } = require('./features.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
 const { shorten } = require('./marks.cjs')
 const { Frame } = require('./nesting.cjs')
@@ -296,12 +297,22 @@ class Operation {
       this.#extended(sent, granted)
     } else if (granted.owner) {
       this.#compareTags(granted)
-    } else if (id.needsTag) { // Nodes before 1.2.0 do not send the owner with a replay.
-      this.#compareTags(await client.get(key, this.options).catch(error => {
-        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
-      }))
+    } else if (id.needsTag) {
+      await this.#checkOwnerless()
     }
     return granted
+  }
+
+  /**
+   * Verifies that the record of a replay without an owner has none, like an imported one. A node before 1.2.0 leaves out
+   * every owner, so its replay could be the response to another request.
+   * @returns {Promise<void>}
+   */
+  async #checkOwnerless() {
+    const record = await this.client.get(this.id.key, this.options).catch(error => {
+      if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+    })
+    if (record?.owner) throw nodeTooOld('its replay has no owner')
   }
 
   /**

@@ -348,7 +348,7 @@ async function startProxy(change) {
 test('a node that does not know labels runs nothing', async t => {
   const old = new Client({ nodes: await startProxy((_, body) => body.replace('"labels"', '"zabels"')), log })
   t.after(() => old.close())
-  await assert.rejects(old.once(randomUUID(), assert.fail, { labels: { order: 7 }, oncePer }), { status: 503, message: /upgrade for labels/ })
+  await assert.rejects(old.once(randomUUID(), assert.fail, { labels: { order: 7 }, oncePer }), { status: 503, message: /upgrade all nodes/ })
   assert.equal(summary(await pay(await serve(t, guard({ client: old }), assert.fail), 'A-1')), 'unavailable')
 })
 

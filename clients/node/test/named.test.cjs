@@ -462,7 +462,7 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
   it('an older node fails the call, and errorResponse hides that', async t => {
     const { url } = await listen((_, res) => res.writeHead(400).end('{"code":"invalid_request","detail":"the field \\"operation\\" is unknown"}'), t)
     const error = await newShop(t, { nodes: url }).define(never)('k', {}, ann).catch(error => error)
-    assert.match(error.message, /upgrade for named operations/)
+    assert.match(error.message, /too old .*"operation".*upgrade all nodes/)
     t.mock.method(console, 'error', () => {})
     const response = errorResponse(error)
     assert.equal(response.status, 503)

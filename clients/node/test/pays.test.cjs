@@ -245,7 +245,7 @@ test('nodes that do not know pays need an upgrade', async t => {
   const problem = JSON.stringify({ code: 'invalid_request', detail: 'the field "pays" is unknown' })
   const { url } = await listen((req, res) => res.writeHead(400, { 'Content-Type': 'application/problem+json' }).end(problem), t)
   const refused = new Client({ nodes: url, log }).once('a', crash, { timeout, pays: { order: 7, lookup: unpaid } })
-  await assert.rejects(refused, { code: 'unavailable', message: /need an upgrade for pays/ })
+  await assert.rejects(refused, { code: 'unavailable', message: /too old .*"pays".*upgrade all nodes/ })
 })
 
 test('a final slash in a pattern does not change its guard', async t => {

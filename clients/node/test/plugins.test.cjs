@@ -219,9 +219,10 @@ test('koa-mount: an attempt that has lost its key does not use the record of ano
   }
 })
 
-test('koa-mount: a replay without an owner is sent only if its record has been checked, or has expired', withPackages, async t => {
-  let code
+test('koa-mount: a replay without an owner is sent only if its record has none, or has expired', withPackages, async t => {
+  let code, record
   const proxy = await listen((req, res) => {
+    if (req.method === 'GET' && record) return res.end(JSON.stringify(record))
     if (req.method === 'GET') return res.writeHead(404).end(JSON.stringify({ code, detail: '' }))
     req.pipe(http.request(node.url + req.url, { method: req.method, headers: req.headers }, async response => {
       const body = Buffer.concat(await response.toArray()).toString()
@@ -235,6 +236,10 @@ test('koa-mount: a replay without an owner is sent only if its record has been c
   code = 'key_not_found'
   assert.equal(await request('checked', '/charges'), '200 true')
   code = 'forbidden'
+  assert.equal(await request('checked', '/charges'), '503 unavailable')
+  record = { key: 'checked', state: 'completed' }
+  assert.equal(await request('checked', '/charges'), '200 true')
+  record.owner = 'first'
   assert.equal(await request('checked', '/charges'), '503 unavailable')
 })
 

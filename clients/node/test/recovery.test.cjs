@@ -313,8 +313,8 @@ test('nodes that do not know lookups refuse the operation, and the log asks for 
   const client = new Client({ nodes: url, log: { warn: warning.resolve } })
   t.after(() => client.close())
   const lookup = client.lookup('shop', () => null)
-  await assert.rejects(client.once('k', assert.fail, { lookup, timeout: '1s' }), /the nodes need an upgrade/)
-  assert.match(await warning, /background lookups of "shop" have paused.*upgrade/)
+  await assert.rejects(client.once('k', assert.fail, { lookup, timeout: '1s' }), /upgrade all nodes/)
+  assert.match(await warning, /background lookups of "shop" have paused/)
 })
 
 test('what a query returns for no match settles nothing', async () => {

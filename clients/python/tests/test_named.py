@@ -498,7 +498,7 @@ class Synchronous(RulesWithNode, unittest.TestCase):
     def test_older_node(self):
         self.register()
         with mock.patch.object(self.api, "_call", side_effect=onced.OncedError("invalid_request", 'the field "operation" is unknown')):
-            self.assertIn("do not support named operations", self.refused("unavailable", "same_key").detail)
+            self.assertIn("upgrade all nodes", self.refused("unavailable", "same_key").detail)
 
     def test_steps_without_a_name(self):
         def once(key, *names, **options):

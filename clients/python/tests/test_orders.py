@@ -222,7 +222,7 @@ class WithNode(Rule, Case):
 
     def test_old_node(self):
         self.client._post = mock.Mock(side_effect=onced.OncedError("invalid_request", 'the field "pays" is unknown'))
-        self.assertRaisesRegex(onced.OncedError, "^unavailable: .*upgrade.* support pays", self.client.once, "key", self.fail,
+        self.assertRaisesRegex(onced.OncedError, "^unavailable: .*pays.*upgrade all nodes", self.client.once, "key", self.fail,
                                timeout=30, pays=onced.Pays(7, crash))
 
 

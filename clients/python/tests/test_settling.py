@@ -180,7 +180,7 @@ class Options(Base):
             finally:
                 server.shutdown()
         self.assertEqual((reply.status_code, reply.json["retry"], self.runs), (503, "same_key", []))
-        self.assertIn("the nodes need an upgrade", self.messages())
+        self.assertIn("upgrade all nodes", self.messages())
 
 
 class Lookups(Base):

@@ -137,7 +137,7 @@ class _Binding:
             node.trusted_until = time.monotonic() + _TRUST_TIME
 
     def observe(self, node: _Node, status: int, headers: Any) -> _Identity | None:
-        """Returns the identity in the headers of a response. Earlier releases and proxies send none."""
+        """Returns the identity in the headers of a response. Proxies send none."""
         members = headers.get("onced-members", "")
         identity = _Identity(headers.get("onced-cluster", ""), int(members)) if members.isdecimal() else None
         if identity or status < 500:  # The error of a proxy says nothing about its nodes.
@@ -156,7 +156,7 @@ class _Binding:
         Also reports whether the address is mute."""
         token = getattr(self.client(), "token", "")
         headers = {"Connection": "close", **({"Authorization": f"Bearer {token}"} if token else {})}
-        for path in "/readyz", "/v1/cluster":  # Earlier releases name their cluster only in the second.
+        for path in "/readyz", "/v1/cluster":  # The second works behind a proxy that drops headers.
             status, reply_headers, data = node.send(node.connect(timeout), "GET", path, headers, None, timeout)
             identity, body = self.observe(node, status, reply_headers), _json_object(data)
             if not identity and status == 200 and isinstance(body.get("cluster_id"), str):

@@ -21,6 +21,7 @@ _MAX_GUARD_NAME = 512  # bytes
 _GUARD_OPTIONS = "once_per", "one_at_a_time"
 _LABEL_NAME = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
 _JOINED_PLACEHOLDER = re.compile(r"(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])")
+_UNKNOWN_FIELD = re.compile('"(lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown')
 _UUID = re.compile("[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}")
 _LABEL_NAME_RULE = "a letter, and then up to 63 letters, digits, dots, underscores, or hyphens"
 
@@ -149,12 +150,11 @@ def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _explain_old_node(error: OncedError) -> OncedError:
-    """Replaces the error with which a node of an earlier release refuses labels, pays, or a named operation."""
-    unknown = error.code == "invalid_request" and re.search('"(labels|pays|operation)" is unknown', error.detail)
+    """Replaces the error of a node that does not know a field of a reserve, which would blame the request."""
+    unknown = error.code == "invalid_request" and _UNKNOWN_FIELD.search(error.detail)
     if not unknown:
         return error
-    feature = {"labels": "labels and guards", "pays": "pays", "operation": "named operations"}[unknown[1]]
-    explained = OncedError("unavailable", f"the nodes need an upgrade, because they do not support {feature} "
-                           f"({error.detail})", retry_after=1)
+    detail = f"a node is too old ({unknown[0]}), so nothing was started; upgrade all nodes to 1.3.0 or later"
+    explained = OncedError("unavailable", detail, retry_after=1)
     explained.uncertain = error.uncertain
     return explained

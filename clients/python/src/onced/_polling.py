@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ._background import _shared
 from ._callbacks import _Callbacks, _running_loop
 from ._durations import _seconds
-from ._errors import OncedError
 from ._forks import _follow_forks, _is_preloading, _may_be_supervisor
 from ._hosts import _run_in_thread
 from ._limits import CALL_TIMEOUT
@@ -153,9 +152,7 @@ class _Polling:
                 pause, failures = self.poll(running) if len(running) < self.slots else 0.05, 0
             except Exception as error:
                 if not failures:
-                    refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
-                    self.client.log.warning("the %s %r cannot run in the background; trying again: %s%s", self.kind, self.name,
-                                            error, "; nodes of older releases need an upgrade" if refused else "")
+                    self.client.log.warning("the %s %r cannot run in the background; trying again: %s", self.kind, self.name, error)
                 pause, failures = min(2.0 ** min(failures, 10), self.max_pause), failures + 1
 
     def poll(self, running: list[threading.Thread]) -> float:

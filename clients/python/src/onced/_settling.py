@@ -53,9 +53,6 @@ class _SettlingOperation(Operation):
             except _Asked as asked:
                 question = asked.question
             except OncedError as error:
-                if error.code == "invalid_request" and _is_from_older_release(error):
-                    raise OncedError("unavailable", "the nodes need an upgrade, because they do not support lookups and "
-                                     f"steps ({error.detail})", retry_after=1) from error
                 record = error.record  # There is none if a step must wait for another one.
                 if error.code == "outcome_unknown" and self.outcome is None and "token" in record:
                     self.notice(record["token"], record["attempt"], record.get("unknown_reason") or error.detail)
@@ -126,7 +123,3 @@ class _SettlingOperation(Operation):
         if self.policy.on_unknown:
             outcome = UnknownOutcome(self.key, self.target["scope"], self.target["account"], step, attempt, reason)
             _notify(self.client, self.policy.on_unknown, outcome, token, self.loop)
-
-
-def _is_from_older_release(error: OncedError) -> bool:
-    return "unknown" in error.detail and any(f'"{field}"' in error.detail for field in ("lookup", "steps", "timeout"))

@@ -56,7 +56,7 @@ final class Binding {
         Reply reply = transport.send(node, current, key, action, body, millis);
         if (reply.cluster().isEmpty()) { // A proxy can remove the headers of responses.
             return !reply.accepts(action) || probe(node).cluster().equals(current) ? reply
-                    : Reply.failed("the node does not name its cluster; it must have version 1.0.0 or later", false);
+                    : Reply.failed("the node does not name its cluster; it must have version 1.3.0 or later", false);
         } else if (reply.cluster().equals(current)) {
             lastHeard = System.nanoTime();
             return reply;

@@ -44,6 +44,12 @@ final class Cluster {
             if (reply.status() != 201 && !tag.isEmpty()) {
                 JsonNode record = reply.json().has("owner") ? reply.json() : call(key, "", owner, timeout);
                 String first = record.path("owner").asText();
+                // An imported record has no owner. A node before 1.2.0 leaves it out of every replay.
+                boolean isOwnerless = reply.json().path("replayed").asBoolean() && !reply.json().has("owner");
+                if (isOwnerless && !first.isEmpty()) {
+                    throw OncedException.unavailable("a node is too old (its replay has no owner), "
+                            + "so nothing was started; upgrade all nodes to 1.3.0 or later", null);
+                }
                 if (first.contains(Tags.MARK) && !first.endsWith(tag)) {
                     throw new OncedException("idempotency_conflict", Retry.FIX,
                             "a hidden field differs from the first request", null);

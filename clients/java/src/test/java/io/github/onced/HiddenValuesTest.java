@@ -1,9 +1,11 @@
 package io.github.onced;
 
 import static com.fasterxml.jackson.annotation.JsonProperty.Access.WRITE_ONLY;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.annotation.JsonAutoDetect;
 import com.fasterxml.jackson.annotation.JsonIgnore;
@@ -158,6 +160,21 @@ class HiddenValuesTest extends ProxiedTest {
         assertThrows(IOException.class, () -> call.run(ProxiedTest::failing));
         assertEquals("paid", call.run(ProxiedTest::never));
         assertCode("idempotency_conflict", () -> call.request(new Payout(100, "b")).run(ProxiedTest::never));
+    }
+
+    @Test
+    void refusesAReplayThatOmitsTheOwnerOfItsRecord() {
+        Call<Object> call = call().request(new Payout(100, "a"));
+        call.run(attempt -> "paid");
+        faults.put("reserve", exchange -> {
+            String replay = """
+                    {"outcome": "replayed", "replayed": true, "response": {"status": 200, "body": "7"}}""";
+            exchange.sendResponseHeaders(200, 0);
+            exchange.getResponseBody().write(replay.getBytes(UTF_8));
+            exchange.close();
+        });
+        OncedException error = assertCode("unavailable", () -> call.run(ProxiedTest::never));
+        assertTrue(error.getMessage().contains("upgrade all nodes"), error.getMessage());
     }
 
     /** Returns an owner of version 1.1.0, and one of the Node.js client. */
