@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -32,8 +33,8 @@ type claims struct {
 	secretRead bool               // keysHaveNoSecret has looked at the records
 	reading    routes.SecretSearch
 
-	admitted      map[string]bool // the digests that the cluster has allowed since the gateway started
-	withoutGuards int             // the rounds in a row in which the cluster did not support the guards of the routes
+	admitted  map[string]bool // the digests that the cluster has allowed since the gateway started
+	lowRounds int             // the rounds in a row that have failed with errLowLevel
 }
 
 // Pauses between two rounds.
@@ -41,6 +42,20 @@ const (
 	claimPause       = 5 * time.Second // less than onced.ClaimInterval
 	urgentClaimPause = time.Second     // while something waits for an operator or for the cluster
 )
+
+// quietRounds is how many rounds can fail with errLowLevel before it is logged. A new cluster rises after a moment.
+const quietRounds = 3
+
+var errLowLevel = onced.Problemf(onced.CodeUnavailable,
+	"the cluster's feature level is too low; start all its nodes, and upgrade them to 1.3.0 or later")
+
+// checkLevel refuses the list of a cluster that cannot judge every kind of route. Orders came last.
+func checkLevel(l *onced.RouteList) error {
+	if !l.Orders {
+		return errLowLevel
+	}
+	return nil
+}
 
 // claimedRoute is a protected route as the cluster sees it.
 type claimedRoute struct {
@@ -117,7 +132,7 @@ func (g *Gateway) keepClaiming() {
 			return
 		}
 		pause := claimPause
-		if g.claimRound(g.closing) != nil || g.claims.waiting != nil || len(*g.claims.refused.Load()) > 0 || g.awaitsGuards() {
+		if g.claimRound(g.closing) != nil || g.claims.waiting != nil || len(*g.claims.refused.Load()) > 0 {
 			pause = urgentClaimPause
 		}
 		end()
@@ -151,7 +166,14 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.RequestTimeout)
 	defer cancel()
 	defer func() {
-		if c.lastErr = err; err != nil && onced.CodeOf(err) != onced.CodeUnavailable {
+		c.lastErr = err
+		if errors.Is(err, errLowLevel) {
+			c.lowRounds++
+		} else {
+			c.lowRounds = 0
+		}
+		isRefused := err != nil && onced.CodeOf(err) != onced.CodeUnavailable
+		if isRefused || c.lowRounds > quietRounds {
 			g.logOnce([]string{"gateway: the cluster does not accept the routes of this gateway: " + onced.AsProblem(err).Detail}, nil)
 		}
 	}()
@@ -162,20 +184,23 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	if err == nil {
 		err = g.chooseSecret(ctx, &list)
 	}
+	if err == nil {
+		err = checkLevel(&list)
+	}
 	if err != nil {
 		return err
 	}
 	g.continueReload(ctx, &list)
 	cfg := g.config.Load()
 	var all []onced.RouteClaim
-	claimable, warnings := c.claimable(cfg, &list)
-	for _, r := range claimable {
-		all = append(all, g.claimOf(r, c.purposeOf(r, &list), cfg, cfg, &list))
+	for _, r := range cfg.claimed {
+		all = append(all, g.claimOf(r, c.purposeOf(r), cfg, cfg, &list))
 	}
 	if list, err = g.claim(ctx, list, all); err != nil {
 		return err
 	}
 	c.list.Store(&list)
+	var warnings []string
 	for _, text := range services.SharedNames(&list, func(digest string) bool { return cfg.used[digest] }) {
 		warnings = append(warnings, "gateway: "+text+"; "+services.Cure)
 	}
@@ -188,7 +213,7 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 // claim sends claims, and returns the list afterward.
 func (g *Gateway) claim(ctx context.Context, list onced.RouteList, all []onced.RouteClaim) (_ onced.RouteList, err error) {
 	for part := range slices.Chunk(all, onced.MaxClaims) {
-		if list.Checked && err == nil {
+		if err == nil {
 			list, err = g.Routes.ClaimRoutes(ctx, part)
 		}
 	}

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"fmt"
 	"net/http"
 	"regexp"
 	"slices"
@@ -12,12 +11,9 @@ import (
 
 // This file has the parts of the claims that only routes with guards need (spec §3.11).
 
-// quietRounds is how many rounds pass without a warning while the cluster lacks guards. A new one has them after a moment.
-const quietRounds = 3
-
 // purposeOf returns why the gateway claims a route that it runs with. The caller has the turn.
-func (c *claims) purposeOf(r claimedRoute, l *onced.RouteList) onced.ClaimPurpose {
-	if l.Guards && !c.admitted[r.digest] {
+func (c *claims) purposeOf(r claimedRoute) onced.ClaimPurpose {
+	if !c.admitted[r.digest] {
 		return onced.ClaimStart
 	}
 	return onced.ClaimUse
@@ -41,32 +37,6 @@ func (c *claims) untilJudged(r onced.ReserveRequest) onced.ReserveRequest {
 		r.RouteDigest = "unclaimed"
 	}
 	return r
-}
-
-// claimable returns the routes of cfg that the cluster can judge, and warnings about the others. A cluster without guards
-// refuses their reserves anyway, and would take a new guard for a change that hides keys. The caller has the turn.
-func (c *claims) claimable(cfg *activeConfig, l *onced.RouteList) (all []claimedRoute, warnings []string) {
-	if c.withoutGuards++; supportsGuards(l, cfg.claimed...) {
-		c.withoutGuards = 0
-	}
-	for _, r := range cfg.claimed {
-		if supportsGuards(l, r) {
-			all = append(all, r)
-		} else if c.withoutGuards > quietRounds {
-			warnings = append(warnings, fmt.Sprintf("gateway: %s has a guard, so it responds with 503 until all nodes are upgraded and running", r.Title()))
-		}
-	}
-	return all, warnings
-}
-
-// supportsGuards reports whether all nodes know the guards of the routes. Otherwise, they could disagree about a claim.
-func supportsGuards(l *onced.RouteList, all ...claimedRoute) bool {
-	return !slices.ContainsFunc(all, func(r claimedRoute) bool { return r.IsGuarded() && !l.Guards || r.policy.HasPays() && !l.Orders })
-}
-
-// awaitsGuards reports whether a route waits for the cluster to support guards. The caller has the turn.
-func (g *Gateway) awaitsGuards() bool {
-	return g.claims.withoutGuards > 0 && slices.ContainsFunc(g.config.Load().claimed, func(r claimedRoute) bool { return r.IsGuarded() })
 }
 
 // keepsGuardsElsewhere reports whether another route of cfg than r succeeds the guarded route s.

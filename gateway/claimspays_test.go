@@ -84,16 +84,17 @@ func (r routesWithoutOrders) ListRoutes(ctx context.Context) (onced.RouteList, e
 	return l, err
 }
 
-func TestPaysIsNotClaimedBeforeTheUpgrade(t *testing.T) {
-	s := newShop(t)
-	g, err := New(s.config("pay"), Deps{Keeper: s.keeper, Routes: routesWithoutOrders{s.keeper.Routes()}, Logger: slog.New(slog.DiscardHandler)})
+func TestLowLevelIsRefused(t *testing.T) {
+	s, log := newShop(t), newLogBuffer()
+	d := Deps{Keeper: s.keeper, Routes: routesWithoutOrders{s.keeper.Routes()}, Logger: slog.New(slog.NewTextHandler(log, nil))}
+	g, err := New(s.config("pay", paysRoute()), d)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer stop(g)
-	if err := g.Reload(s.config("pay", paysRoute())); err != nil {
-		t.Fatal(err)
+	for range quietRounds + 1 {
+		s.payOrder(g, "first", 503, 0)
 	}
-	s.payOrder(g, "first", 503, 0)
-	s.post(g, "/refund", 201, 1)
+	s.post(g, "/refund", 503, 0)
+	log.await("upgrade them to 1.3.0 or later")
 }

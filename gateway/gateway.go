@@ -120,7 +120,6 @@ type Gateway struct {
 	async           chan struct{} // one element for each running asynchronous operation
 	decoding        chan struct{} // has an element while earlierFingerprints decodes a body
 
-	upgraded      atomic.Bool // the cluster has feature level 8, so blobs are encrypted
 	cookieChanges atomic.Bool // the response to a protected request has replaced the account's cookie (cookie.go)
 	cookieRotates atomic.Bool // the response to an unprotected request has done so
 

@@ -48,7 +48,7 @@ func (g *Gateway) notify(ctx context.Context, refused []onced.RouteClaim, purpos
 	for i := range refused {
 		refused[i].Purpose = purpose
 	}
-	_, _ = g.claim(ctx, onced.RouteList{Checked: true}, refused)
+	_, _ = g.claim(ctx, onced.RouteList{}, refused)
 }
 
 // compile returns a configuration that is ready for activate.
@@ -138,12 +138,8 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 		return nil
 	}
 	list, all, err := g.claimChanged(ctx, changed, cfg, old)
-	noGuards := err == nil && !list.Guards
-	if err == nil && !canJudge(&list, changed) {
-		err = errors.New("its nodes are not all upgraded yet")
-	}
 	if err != nil {
-		return g.switchUnchecked(changed, cfg, old, noGuards, err)
+		return g.switchUnchecked(changed, cfg, old, err)
 	}
 	if refused := slices.DeleteFunc(slices.Clone(all), list.Allows); len(refused) > 0 {
 		g.claims.waiting = &waitingReload{cfg, refused}
@@ -159,18 +155,16 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 	return nil
 }
 
-// canJudge reports whether the cluster's feature level is high enough for the claims of the routes.
-func canJudge(l *onced.RouteList, all []claimedRoute) bool {
-	return l.Checked && supportsGuards(l, all...)
-}
-
 // claimChanged claims the routes that a reload changes. It claims the old ones first, because the cluster may not know them
 // yet, and may have older keys for them.
 func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg, old *activeConfig) (list onced.RouteList, all []onced.RouteClaim, err error) {
 	if err = g.claimRound(ctx); err == nil {
 		list, err = g.Routes.ListRoutes(ctx)
 	}
-	if err != nil || !canJudge(&list, changed) {
+	if err == nil {
+		err = checkLevel(&list)
+	}
+	if err != nil {
 		return list, nil, err
 	}
 	if g.config.Load() != old {
@@ -184,11 +178,11 @@ func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg,
 }
 
 // switchUnchecked activates a configuration without the cluster, unless it identifies requests in another way. why is the
-// reason that the cluster cannot be asked. noGuards means that it does not support guards, so that none has live keys.
-func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig, noGuards bool, why error) error {
+// reason that the cluster cannot be asked.
+func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig, why error) error {
 	for _, r := range changed {
 		for _, was := range old.claimed {
-			harmless := r.OnlyAddsGuards(&was.Route) || noGuards && r.ChangesOnlyGuards(&was.Route) || cfg.keepsGuardsElsewhere(r, &was.Route)
+			harmless := r.OnlyAddsGuards(&was.Route) || cfg.keepsGuardsElsewhere(r, &was.Route)
 			takesOver := r.policy.Overlaps(was.Match) || cfg.movesGuard(r, &was.Route)
 			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && takesOver && !harmless {
 				return fmt.Errorf("gateway: the route %q changes %s, and the cluster cannot say whether that hides live keys (%w): "+

@@ -18,14 +18,12 @@ func (g *Gateway) owns(rec onced.Record) bool {
 		return true
 	case list == nil:
 		return false
-	case !list.Checked:
-		return true
 	}
 	if writer := list.Find(rec.RouteDigest); writer != nil {
 		renamed := !list.Running(writer) && cfg.sentFromHere(rec)
 		return renamed || cfg.sameService(list, writer)
 	}
-	// The node runs release 1.1.0 or earlier, or the route is very new or forgotten. Any route with the record's match can
+	// The record has no digest, or the route is very new or forgotten. Any route with the record's match can
 	// have written it, including one that is newer than the list.
 	return rec.CreatedAt < list.Now && !slices.ContainsFunc(list.Routes, func(s onced.RouteState) bool {
 		return s.Match == rec.Route && !cfg.sameService(list, &s)

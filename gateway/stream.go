@@ -126,7 +126,6 @@ const (
 	blobSlack     = time.Hour
 	sweepInterval = time.Hour
 	sweepTimeout  = 30 * time.Minute
-	levelTimeout  = 2 * time.Second // of awaitsUpgrade, which delays a response
 )
 
 // openBlobs connects to the blob store. It returns nil if there is none.
@@ -147,26 +146,7 @@ func (o *operation) upload(ctx context.Context, wanted bool, retention time.Dura
 	if !wanted || o.cfg.blobs == nil {
 		return nil
 	}
-	start := o.cfg.blobs.UploadEncrypted
-	if o.g.awaitsUpgrade() {
-		start = o.cfg.blobs.Upload
-	}
-	return start(context.WithoutCancel(ctx), time.Now().Add(retention+blobSlack), length)
-}
-
-// awaitsUpgrade reports whether the cluster says now that it is below feature level 8. The gateways of its older nodes could
-// not replay an encrypted blob. Without a response, awaitsUpgrade returns false.
-func (g *Gateway) awaitsUpgrade() bool {
-	if g.Routes == nil || g.upgraded.Load() {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(g.background, levelTimeout)
-	defer cancel()
-	list, err := g.Routes.ListRoutes(ctx)
-	if err == nil && list.Secrets {
-		g.upgraded.Store(true)
-	}
-	return err == nil && !list.Secrets
+	return o.cfg.blobs.UploadEncrypted(context.WithoutCancel(ctx), time.Now().Add(retention+blobSlack), length)
 }
 
 // commit completes a blob and adds its reference to e, unless the store fails. retention is that of the blob.

@@ -120,15 +120,7 @@ type Upload struct {
 // UploadEncrypted starts a blob that can be deleted after due. length is the length of the body, or -1 if it is not
 // known.
 func (c *Client) UploadEncrypted(ctx context.Context, due time.Time, length int64) *Upload {
-	return c.upload(ctx, Reference{Name: NewName(due), key: newKey()}, length)
-}
-
-// Upload is like UploadEncrypted, but stores the body in plain text, so that earlier releases can read it.
-func (c *Client) Upload(ctx context.Context, due time.Time, length int64) *Upload {
-	return c.upload(ctx, Reference{Name: NewName(due)}, length)
-}
-
-func (c *Client) upload(ctx context.Context, ref Reference, length int64) *Upload {
+	ref := Reference{Name: NewName(due), key: newKey()}
 	in, out := io.Pipe()
 	u := &Upload{client: c, body: out, done: make(chan struct{}), ref: ref}
 	u.ctx, u.cancel = context.WithCancel(ctx)

@@ -26,9 +26,6 @@ func (r Reference) cipher() sio.Config {
 
 // encrypt returns the content of the blob for a body.
 func (r Reference) encrypt(body io.Reader) (io.Reader, error) {
-	if !r.Encrypted() {
-		return body, nil
-	}
 	return sio.EncryptReader(body, r.cipher())
 }
 
