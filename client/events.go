@@ -15,18 +15,10 @@ type holder struct {
 	recorder
 	o         *operation
 	streaming bool
-	isOpen    bool // the middleware has returned without a response, see open
 }
 
 // WriteHeader implements http.ResponseWriter.
 func (h *holder) WriteHeader(status int) {
-	if h.isOpen {
-		h.o.w.WriteHeader(status)
-		return
-	}
-	if h.adapter == ginAdapter && status >= 400 { // AbortWithStatus goes around h, and would send the 200 that Gin has noted.
-		h.o.w.WriteHeader(status)
-	}
 	begun := h.status != 0
 	h.recorder.WriteHeader(status)
 	if begun || h.status == 0 || !h.beginsEvents() {
@@ -53,9 +45,6 @@ func (h *holder) beginsEvents() bool {
 
 // Write implements http.ResponseWriter. It does not fail if the client has left, so that a retry gets the whole stream.
 func (h *holder) Write(b []byte) (int, error) {
-	if h.isOpen {
-		return h.o.w.Write(b)
-	}
 	h.WriteHeader(http.StatusOK)
 	if h.streaming {
 		_, _ = h.o.w.Write(b)

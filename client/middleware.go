@@ -32,10 +32,8 @@ import (
 // with a 5xx, or set the header Onced-Outcome to unknown.
 //
 // In Echo, Gin, and Fiber, wrap the whole router, or a handler that is mounted with echo.WrapHandler, gin.WrapH, or
-// adaptor.HTTPHandler. Their adapters for middleware can hide the response. Behind one for Echo, or behind
-// github.com/gwatts/gin-adapter, the outcome is unknown if the handler writes nothing, for example because it returns an
-// error. Other adapters for Gin and Fiber are refused with a 503, and so is gin-adapter if earlier middleware has
-// replaced Gin's ResponseWriter. After it has refused a handwritten adapter for Gin, the middleware aborts the request.
+// adaptor.HTTPHandler. Their adapters for middleware can hide the response, so they are refused with a 503. Behind one
+// for Gin, the middleware also aborts the request.
 //
 // The log and the cluster's status show a guard in options.Routes whose pattern seems to match no route.
 //
@@ -58,7 +56,7 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 	}
 	return func(next http.Handler) http.Handler {
 		m.noteHandler(next)
-		wrap := adapterOfWrap(next)
+		wrap := findAdapter(true)
 		var first sync.Once // A service can add its routes after this call.
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			o := &operation{middleware: m, w: w, r: r, adapter: wrap}
@@ -104,7 +102,7 @@ func (m *middleware) setHandle() {
 
 // serve protects or observes a request.
 func (o *operation) serve(next http.Handler) {
-	o.adapter = adapterOfRequest(o.adapter, o.w, next)
+	o.adapter = adapterOfRequest(o.adapter, next)
 	o.handle(o, next)
 }
 
@@ -112,7 +110,7 @@ func (o *operation) serve(next http.Handler) {
 func (o *operation) serveOtherMethod(next http.Handler) {
 	switch {
 	case o.escapesGuard(o.r, next):
-		o.adapter = adapterOfRequest(o.adapter, o.w, next)
+		o.adapter = adapterOfRequest(o.adapter, next)
 		o.reject(o.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", o.r.Method)))
 		o.stopGin()
 	case o.keyed != nil && isKeyedMethod(o.r):
@@ -404,12 +402,9 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	request := o.r.WithContext(context.WithValue(ctx, operationKey{}, o))
 	request.Header = maps.Clone(o.r.Header)
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
-	if o.adapter == ginAdapter {                                 // Gin's compression would omit its end, because Gin sees nothing written.
-		delete(request.Header, "Accept-Encoding")
-	}
 	request.Body = io.NopCloser(bytes.NewReader(body))
 	request.ContentLength = int64(len(body))
-	held := &holder{recorder: recorder{header: http.Header{}, adapter: o.adapter}, o: o}
+	held := &holder{recorder: recorder{header: http.Header{}}, o: o}
 	defer func() {
 		if o.returned.Load() {
 			return
@@ -419,11 +414,8 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 			reason = fmt.Sprintf("the handler panicked: %v", cause)
 			defer panic(cause)
 		}
-		switch {
-		case held.streaming:
+		if held.streaming {
 			defer breakOff(o.w)
-		case o.adapter != noAdapter: // The router's recovery can write to held, or take the response for sent.
-			defer o.sendUnknown(protect.Result{}, true)
 		}
 		e := o.steps.end(protect.Ending{Outcome: Unknown, Reason: reason})
 		if o.claimed.Load() {
@@ -435,11 +427,9 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	runInside(request.Context(), func(ctx context.Context) { next.ServeHTTP(held, request.WithContext(ctx)) })
 	o.returned.Store(true)
 	if held.streaming {
-		held.checkHidden(o.w, held.size)
 		o.endEvents(&held.recorder, context.Cause(ctx))
 		return
 	}
-	held.checkHidden(o.w, 0)
 	o.finish(held)
 }
 

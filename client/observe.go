@@ -148,7 +148,7 @@ func (o *observation) run(w http.ResponseWriter, r *http.Request, next http.Hand
 			o.await(o.done)
 		}
 	}()
-	t := newTap(w, o.MaxResponse, o.adapter)
+	t := newTap(w, o.MaxResponse)
 	next.ServeHTTP(t, r)
 	if response := t.response(r.Context().Err() != nil); response != nil {
 		o.end(o.endingOf(response))

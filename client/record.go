@@ -35,9 +35,6 @@ func (o *operation) leaseEnds(err error, lost bool) {
 
 // endingOf completes the handler's response, and returns how the operation ended.
 func (o *operation) endingOf(r *recorder) protect.Ending {
-	if r.hidden {
-		return o.hiddenEnding(r)
-	}
 	r.WriteHeader(http.StatusOK) // Headers that are set later have no effect, as in net/http.
 	o.comparePatterns(r.status)
 	outcome, reported := protect.ReportedOutcome(r.sent)
@@ -101,9 +98,6 @@ func (o *operation) finish(h *holder) {
 	case stop != nil:
 		o.w.Header().Set(protect.OutcomeHeader, "unknown") // for a gateway in front of the service
 		o.fail(stop.problem())
-	case r.hidden: // If the ending is not recorded yet, the lease expires, so the outcome is unknown too.
-		h.open()
-		return
 	case (e.Response != nil || e.Redirect != nil) && !result.Recorded:
 		o.sendUnknown(result, final)
 	case protect.Misleads(r.status, e.Outcome, o.attempt > 1 && (o.OnLapse == onced.Retry || o.Steps)):

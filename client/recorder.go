@@ -23,9 +23,6 @@ type recorder struct {
 	size   int64 // of the whole body
 	limit  int64 // how much of the body is kept; 0 = all
 
-	adapter adapter
-	hidden  bool // the adapter hides the response, see checkHidden
-
 	mark string // set by finish, see protect.ReportedMark
 
 	recovered   bool // the status was set during a panic, for example by middleware that recovers
@@ -44,9 +41,6 @@ func (r *recorder) WriteHeader(status int) {
 	if (r.status == 0 || status >= 300) && panicking() {
 		begun := r.status != 0 && !r.recovered
 		r.recovered, r.interrupted = true, r.interrupted || begun
-	}
-	if r.adapter == ginAdapter && r.size == 0 && r.status < 400 && status >= 400 {
-		r.status = 0 // The failure replaces a status that Gin has only noted.
 	}
 	if r.status == 0 && status >= 200 {
 		r.status, r.sent = status, r.header.Clone()

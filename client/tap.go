@@ -22,10 +22,10 @@ type tap struct {
 }
 
 // newTap returns a tap that keeps maxBody bytes, or enough to detect the type of the content.
-func newTap(w http.ResponseWriter, maxBody int64, a adapter) *tap {
+func newTap(w http.ResponseWriter, maxBody int64) *tap {
 	return &tap{
 		ResponseWriter: w,
-		copy:           recorder{header: w.Header(), limit: max(maxBody, 512), adapter: a},
+		copy:           recorder{header: w.Header(), limit: max(maxBody, 512)},
 		inherited:      w.Header().Clone(),
 	}
 }
@@ -79,7 +79,6 @@ func (t *tap) response(canceled bool) *recorder {
 	if t.broken || canceled && (r.status == 0 || r.status >= http.StatusBadRequest || t.streamed || coding.IsEventStream(r.sent)) {
 		return nil
 	}
-	r.checkHidden(t.ResponseWriter, r.size)
 	r.WriteHeader(http.StatusOK)
 	maps.DeleteFunc(r.sent, func(name string, values []string) bool { return slices.Equal(values, t.inherited[name]) })
 	return r

@@ -60,18 +60,8 @@ func TestGinWithGzip(t *testing.T) {
 	} {
 		inside := func(s *shop) { s.serve(routerRecipe(s.protect, newGin(compress, s.gin))) }
 		outside := func(s *shop) { s.serve(routerRecipe(s.protect, bareGin(compress, gin.Recovery(), s.gin))) }
-		testSetup(t, name+"/inside Recovery", inside, want, false)
-		testSetup(t, name+"/outside Recovery", outside, want, false)
-	}
-}
-
-func TestGzipInsideGinAdapter(t *testing.T) {
-	for then, want := range adaptedOutcomes("gin-adapter") {
-		t.Run(then, func(t *testing.T) {
-			s := newShop(t, then, client.Options{})
-			s.serve(newGin(adapter.Wrap(s.protect), gzip.Gzip(gzip.BestSpeed), s.gin))
-			s.expect(want)
-		})
+		testSetup(t, name+"/inside Recovery", inside, want)
+		testSetup(t, name+"/outside Recovery", outside, want)
 	}
 }
 

@@ -5,7 +5,6 @@ package routers
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"strings"
 	"testing"
@@ -31,26 +30,6 @@ var outcomes = map[string]outcome{
 	"error":    {500, unknown},
 	"declined": {402, 402},
 	"panic":    {0, unknown},
-}
-
-// adaptedOutcomes returns the outcomes of a setup in adapted.
-func adaptedOutcomes(name string) map[string]outcome {
-	want := maps.Clone(outcomes)
-	want["silent"] = outcome{200, unknown}
-	if !strings.HasPrefix(name, "Echo") {
-		want["second status"] = outcome{500, unknown}
-		want["string"] = outcome{200, unknown} // These adapters lose the status.
-		want["half a string"] = outcome{200, unknown}
-		return want
-	}
-	want["declined"] = outcome{402, unknown}
-	if strings.HasPrefix(name, "Echo 5") {
-		want["limited"] = outcome{429, unknown}
-	}
-	if name == "Echo 5" {
-		want["late panic"] = outcome{0, unknown}
-	}
-	return want
 }
 
 // expect sends a request twice, and verifies that the handler runs once.
@@ -93,15 +72,13 @@ func (s *shop) expectObserved(bare *shop, want outcome) {
 }
 
 // testSetup tests each way in which a handler can end, in both modes.
-func testSetup(t *testing.T, name string, start func(*shop), outcomes map[string]outcome, isAdapted bool) {
+func testSetup(t *testing.T, name string, start func(*shop), outcomes map[string]outcome) {
 	for then, want := range outcomes {
 		t.Run(name+"/"+then, func(t *testing.T) {
 			s := newShop(t, then, client.Options{})
 			start(s)
 			s.expect(want)
-			lacksAdvice := isAdapted && then == "silent" && !s.advises()
-			falseAlarm := !isAdapted && s.advises()
-			if lacksAdvice || falseAlarm {
+			if s.advises() {
 				t.Errorf("the log is %q", s.log.String())
 			}
 		})
@@ -117,13 +94,24 @@ func testSetup(t *testing.T, name string, start func(*shop), outcomes map[string
 
 func TestTransparentSetups(t *testing.T) {
 	for name, start := range transparent {
-		testSetup(t, name, start, outcomes, false)
+		testSetup(t, name, start, outcomes)
 	}
 }
 
 func TestAdapters(t *testing.T) {
 	for name, start := range adapted {
-		testSetup(t, name, start, adaptedOutcomes(name), true)
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t, "created", client.Options{})
+			start(s)
+			s.expectRefusal()
+		})
+		t.Run(name+"/observe", func(t *testing.T) {
+			s := newShop(t, "created", client.Options{Mode: client.Observe})
+			start(s)
+			if got := s.post("k"); got.status != http.StatusCreated || !s.advises() {
+				t.Errorf("got %v", got)
+			}
+		})
 	}
 }
 
@@ -137,20 +125,6 @@ func TestErrorOfRouterIsLookedUp(t *testing.T) {
 	if first, retry := s.post("k"), s.post("k"); first.status != 429 || retry.status != 201 || s.charges.Load() != 1 {
 		t.Errorf("got %v, %v, and %d charges", first, retry, s.charges.Load())
 	}
-}
-
-func TestHeaderReleasesKeyBehindAdapter(t *testing.T) {
-	s := newShop(t, "not executed", client.Options{})
-	adapted["Echo 5"](s)
-	if first, retry := s.post("k"), s.post("k"); first.status != 503 || retry.status != 503 || s.charges.Load() != 2 {
-		t.Errorf("got %v, %v, and %d runs", first, retry, s.charges.Load())
-	}
-}
-
-func TestSilenceIsNotRepeatedWithRetry(t *testing.T) {
-	s := newShop(t, "silent", client.Options{OnLapse: onced.Retry})
-	adapted["Echo 5"](s)
-	s.expect(outcome{200, 500})
 }
 
 func TestFiberMiddlewareIsRefused(t *testing.T) {

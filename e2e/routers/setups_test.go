@@ -72,12 +72,6 @@ func (s *shop) echo5(c *echo.Context) error {
 		return echo.NewHTTPError(http.StatusPaymentRequired, "declined")
 	case "limited":
 		return echo.ErrTooManyRequests
-	case "not executed":
-		c.Response().Header().Set("Onced-Outcome", "not-executed")
-		return echo.ErrServiceUnavailable
-	case "late panic":
-		c.String(http.StatusCreated, "ch_1")
-		panic("bug")
 	}
 	return nil
 }
@@ -92,15 +86,9 @@ func (s *shop) gin(c *gin.Context) {
 		c.Error(errProvider)
 	case "declined":
 		c.AbortWithStatus(http.StatusPaymentRequired)
-	case "second status":
-		c.Status(http.StatusCreated)
-		c.AbortWithStatusJSON(http.StatusInternalServerError, "failed")
 	case "string":
 		c.Status(http.StatusCreated)
 		c.Writer.WriteString("ch_1")
-	case "half a string":
-		c.Writer.WriteString("ch_")
-		c.Writer.Write([]byte("1"))
 	case "events":
 		c.Stream(func(io.Writer) bool {
 			c.SSEvent("charge", "ch_1")
