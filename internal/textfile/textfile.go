@@ -1,4 +1,4 @@
-// Package textfile reads text as people save it: in UTF-8 or UTF-16, with or without a byte order mark, and with the line
+// Package textfile reads text as people save it: in UTF-8, or in UTF-16 with a byte order mark, and with the line
 // endings of any system. Every text file that onced reads passes through it.
 package textfile
 

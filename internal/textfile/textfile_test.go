@@ -26,16 +26,22 @@ func TestRead(t *testing.T) {
 func TestDecode(t *testing.T) {
 	for content, want := range map[string]string{
 		"": "", "a": "a", "\ufeff": "", "\xff\xfe": "", "a\rb\r": "a\nb\n", "\ufeffa\r\n\ufeffb\r\n": "a\nb\n", "# caf\xe9\n": "# caf\xe9\n",
+		"\ufeff# caf\xe9": "# caf\xe9", "key,\x00\ufffd": "key,\x00\ufffd",
 	} {
 		if got, err := Decode([]byte(content)); string(got) != want || err != nil {
 			t.Errorf("%q is %q, %v; want %q", content, got, err, want)
 		}
 	}
-	for content, want := range map[string]error{
-		"\xff\xfe\x00\x00a\x00\x00\x00": errUTF32, "\xff\xfea\x00b": errDamaged, "\xff\xfe\x3d\xd8": errDamaged, "\xff\xfe\x3d\xd8a\x00": errDamaged,
+	for _, content := range []string{
+		"\xff\xfe\x00\x00a\x00\x00\x00", "\x00\x00\xfe\xff\x00\x00\x00a", // UTF-32
+		"a\x00b\x00", "\x00a\x00b", // UTF-16 without a mark
+		"\xff\xfea\x00b", "\xff\xfe\x3d\xd8", "\xff\xfe\x3d\xd8a\x00", // damaged
 	} {
-		if got, err := Decode([]byte(content)); err != want {
-			t.Errorf("%q is %q, %v; want %v", content, got, err, want)
+		if got, err := Decode([]byte(content)); err != errEncoding {
+			t.Errorf("%q is %q, %v", content, got, err)
+		}
+		if got, err := io.ReadAll(NewReader(iotest.OneByteReader(strings.NewReader(content)))); err != errEncoding {
+			t.Errorf("%q in single bytes is %q, %v", content, got, err)
 		}
 	}
 }
@@ -91,6 +97,9 @@ func TestUnusualSecrets(t *testing.T) {
 		"#generated\n":           "#generated",
 		"\x9c\r\n #\x01random\n": "\x9c\r\n #\x01random",
 		"\xff\xfe\x01\x02\x03":   "\xff\xfe\x01\x02\x03",
+		"a\x00b\x00\n\x00":       "ab",
+		"\x00a\x00b\x00\n":       "ab",
+		"\xff\xfea\x00\xfd\xff":  "a\ufffd",
 	} {
 		if got := ParseSecret([]byte(content)).Value; string(got) != want {
 			t.Errorf("%q is %q, want %q", content, got, want)
@@ -103,7 +112,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add("\xff\xfe\x3d\xd8")
 	f.Fuzz(func(t *testing.T, text string) {
 		_, _ = Decode([]byte(text))
-		if !utf8.ValidString(text) || strings.ContainsAny(text, "\r\ufeff") {
+		if !utf8.ValidString(text) || strings.ContainsAny(text, "\r\ufeff\ufffd\x00") {
 			return
 		}
 		if got, err := Decode(saved.Forms("a" + text)["PowerShell"]); string(got) != "a"+text {

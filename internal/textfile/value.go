@@ -9,6 +9,8 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	xunicode "golang.org/x/text/encoding/unicode"
 )
 
 var comment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
@@ -80,7 +82,7 @@ func (s Secret) Readings() [][]byte {
 // ParseSecret returns the secret in the content of a file. It can have several lines, or be random bytes instead of text.
 func ParseSecret(content []byte) Secret {
 	verbatim := bytes.TrimSpace(content)
-	text, err := Decode(content)
+	text, err := DecodeSecrets(content)
 	if err != nil || !isText(text) {
 		return Secret{Value: verbatim}
 	}
@@ -93,6 +95,34 @@ func ParseSecret(content []byte) Secret {
 	}
 	return Secret{Value: value, Verbatim: verbatim}
 }
+
+// DecodeSecrets is like Decode, but also accepts UTF-16 without a mark, or with U+FFFD. Content that is not text counts as
+// random bytes, so a refusal would give such a file another secret. The rules must never change.
+func DecodeSecrets(content []byte) ([]byte, error) {
+	var order xunicode.Endianness
+	switch {
+	case bytes.HasPrefix(content, []byte("\xff\xfe")), unmarkedLittleEndian.Match(content):
+		order = xunicode.LittleEndian
+	case bytes.HasPrefix(content, []byte("\xfe\xff")), unmarkedBigEndian.Match(content):
+		order = xunicode.BigEndian
+	default:
+		return Decode(content)
+	}
+	// Neither conversion fails. Damaged text becomes U+FFFD, so it does not convert back.
+	encoding := xunicode.UTF16(order, xunicode.IgnoreBOM)
+	text, _ := encoding.NewDecoder().Bytes(content)
+	again, _ := encoding.NewEncoder().Bytes(text)
+	if !bytes.Equal(again, content) {
+		return nil, errEncoding
+	}
+	return Decode(text)
+}
+
+// UTF-16 without a mark is recognized if it begins with two ASCII characters.
+var (
+	unmarkedLittleEndian = regexp.MustCompile(`^([\x01-\x7f]\x00){2}`)
+	unmarkedBigEndian    = regexp.MustCompile(`^(\x00[\x01-\x7f]){2}`)
+)
 
 func withoutComments(text []byte) []byte {
 	var kept []string

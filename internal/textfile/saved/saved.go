@@ -14,15 +14,14 @@ import (
 func Forms(text string) map[string][]byte {
 	windows := strings.ReplaceAll(text, "\n", "\r\n")
 	return map[string][]byte{
-		"clean":                 []byte(text),
-		"no last line ending":   []byte(strings.TrimSuffix(text, "\n")),
-		"empty last lines":      []byte(text + "\n\n"),
-		"CRLF":                  []byte(windows),
-		"byte order mark":       []byte("\ufeff" + text),
-		"Notepad":               []byte("\ufeff" + windows),
-		"PowerShell":            encode(binary.LittleEndian, "\ufeff"+windows),
-		"UTF-16 big-endian":     encode(binary.BigEndian, "\ufeff"+text),
-		"UTF-16 without a mark": encode(binary.LittleEndian, text),
+		"clean":               []byte(text),
+		"no last line ending": []byte(strings.TrimSuffix(text, "\n")),
+		"empty last lines":    []byte(text + "\n\n"),
+		"CRLF":                []byte(windows),
+		"byte order mark":     []byte("\ufeff" + text),
+		"Notepad":             []byte("\ufeff" + windows),
+		"PowerShell":          encode(binary.LittleEndian, "\ufeff"+windows),
+		"UTF-16 big-endian":   encode(binary.BigEndian, "\ufeff"+text),
 	}
 }
 

@@ -70,7 +70,7 @@ func Read(path string) (File, error) {
 
 // Parse returns the secrets in the content of a file.
 func Parse(content []byte) (File, error) {
-	text, err := textfile.Decode(content)
+	text, err := textfile.DecodeSecrets(content)
 	lines := textfile.Lines(text)
 	if err == nil && slices.ContainsFunc(lines, headerOf.MatchString) {
 		return parseList(lines)
