@@ -2,68 +2,59 @@
 package histogram
 
 import (
-	"math"
-	"math/bits"
-	"sync/atomic"
+	"sync"
 	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
 const (
-	subBits = 6 // 64 buckets for each doubling, so that the error is below 1.6 percent
-	subSize = 1 << subBits
-	buckets = subSize * 40 // up to 150 hours
+	longest = 150 * time.Hour // Longer durations count as this one in quantiles.
+	digits  = 2               // significant ones, so that the error is below 1 percent
 )
 
-// Histogram counts durations. Its quantiles have an error of at most 1.6 percent. The zero value is
-// empty. A Histogram is safe for concurrent use.
+// Histogram counts durations. Its quantiles have an error of at most 1 percent. The zero value is
+// empty. Unlike the library's, a Histogram is safe for concurrent use.
 type Histogram struct {
-	counts [buckets]atomic.Uint64
-	n      atomic.Uint64
-	max    atomic.Int64 // nanoseconds
-}
-
-// bucketOf returns the bucket for a duration in microseconds.
-func bucketOf(us uint64) int {
-	shift := max(bits.Len64(us)-subBits-1, 0)
-	return min(shift*subSize+int(us>>shift), buckets-1)
-}
-
-// edgeOf returns the largest duration in microseconds that belongs to bucket i.
-func edgeOf(i int) uint64 {
-	if i < 2*subSize {
-		return uint64(i)
-	}
-	shift := i/subSize - 1
-	return uint64(i-shift*subSize+1)<<shift - 1
+	mu     sync.Mutex
+	counts *hdrhistogram.Histogram // of microseconds; nil if empty
+	max    time.Duration           // exact, unlike the library's
 }
 
 // Add counts d. Negative durations count as 0.
 func (h *Histogram) Add(d time.Duration) {
-	h.counts[bucketOf(uint64(max(d, 0).Microseconds()))].Add(1)
-	h.n.Add(1)
-	for {
-		old := h.max.Load()
-		if int64(d) <= old || h.max.CompareAndSwap(old, int64(d)) {
-			return
-		}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.counts == nil {
+		h.counts = hdrhistogram.New(1, longest.Microseconds(), digits)
 	}
+	_ = h.counts.RecordValue(min(max(d, 0), longest).Microseconds()) // It fails only outside the range.
+	h.max = max(h.max, d)
 }
 
 // Quantile returns the duration that a fraction q, from 0 to 1, of all durations does not exceed.
 func (h *Histogram) Quantile(q float64) time.Duration {
-	highest := time.Duration(h.max.Load())
-	want := uint64(math.Ceil(q * float64(h.n.Load())))
-	var seen uint64
-	for i := range h.counts {
-		if seen += h.counts[i].Load(); seen >= want && seen > 0 {
-			return min(time.Duration(edgeOf(i))*time.Microsecond, highest)
-		}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.counts == nil {
+		return 0
 	}
-	return highest
+	return min(time.Duration(h.counts.ValueAtPercentile(100*q))*time.Microsecond, h.max)
 }
 
 // Count returns the number of durations.
-func (h *Histogram) Count() uint64 { return h.n.Load() }
+func (h *Histogram) Count() uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.counts == nil {
+		return 0
+	}
+	return uint64(h.counts.TotalCount())
+}
 
 // Max returns the longest duration.
-func (h *Histogram) Max() time.Duration { return time.Duration(h.max.Load()) }
+func (h *Histogram) Max() time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.max
+}

@@ -30,14 +30,3 @@ func TestHistogram(t *testing.T) {
 		t.Errorf("the maximum is %s", got)
 	}
 }
-
-func TestBuckets(t *testing.T) {
-	last := -1
-	for us := uint64(0); us < 1<<16; us++ {
-		i := bucketOf(us)
-		if i != last && i != last+1 || edgeOf(i) < us || i > 0 && edgeOf(i-1) >= us {
-			t.Fatalf("%d is in bucket %d, whose edge is %d, after bucket %d", us, i, edgeOf(i), last)
-		}
-		last = i
-	}
-}

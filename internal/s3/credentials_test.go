@@ -72,12 +72,12 @@ func TestUnusableCredentials(t *testing.T) {
 		"[prod]\naws_access_key_id = hidden\n":               "name another one in AWS_PROFILE",
 		"[default]\naws_access_key_id = hidden":              "needs aws_access_key_id and aws_secret_access_key",
 		"[default]\ncredential_process = hidden":             "does not use instance roles or assume a role",
-		`{"AccessKeyId": "hidden"}`:                          ":1: expected [default]",
-		"export AWS_ACCESS_KEY_ID=hidden":                    ":1: expected [default]",
-		profile("a", "b", "wrapped\nhidden"):                 ":5: expected [default]",
-		profile("a", "b", "wrapped\nhidden=="):               ":5: expected [default]",
-		profile("a", "hidden\u200b", ""):                     ":3: aws_secret_access_key contains a space or a character that is not ASCII",
-		profile("a", "b", "c") + profile("hidden", "e", "f"): ":6: the profile \"default\" has aws_access_key_id twice",
+		`{"AccessKeyId": "hidden"}`:                          ": expected [default]",
+		"export AWS_ACCESS_KEY_ID=hidden":                    ": expected [default]",
+		profile("a", "b", "wrapped\nhidden"):                 ": expected [default]",
+		profile("a", "b", "wrapped\nhidden=="):               ": expected [default]",
+		profile("a", "hidden\u200b", ""):                     ": aws_secret_access_key contains a space or a character that is not ASCII",
+		profile("a", "b", "c") + profile("hidden", "e", "f"): ": the profile \"default\" has aws_access_key_id twice",
 	} {
 		if _, err := withFile(newFile(t, text)).NewClient(); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%q: got the error %v, want %q", text, err, want)
