@@ -36,7 +36,7 @@ type strictDecoder struct {
 
 // Transform implements transform.Transformer.
 func (d *strictDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
-	const startSize = 4
+	const startSize = 2 // Callers recognize other formats, such as gzip, which can have a NUL later.
 	if d.decoded == 0 && HasUTF16Mark(src) {
 		d.isUTF16 = true
 	}

@@ -69,3 +69,12 @@ func TestReplaceKeepsLinkAndPermissions(t *testing.T) {
 		t.Errorf("got %d secrets, the mode %v, and the error %v", len(got.Cluster), info.Mode(), err)
 	}
 }
+
+// TestListInUTF16WithoutMark verifies that the list is not taken for one secret.
+func TestListInUTF16WithoutMark(t *testing.T) {
+	text := header + "\ncluster " + secret + "\ngateway " + secret + "\n"
+	content := strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+	if f, err := Parse([]byte(content)); err != nil || string(f.Gateway.Value) != secret {
+		t.Errorf("got %q, %v", f, err)
+	}
+}
