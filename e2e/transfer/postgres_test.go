@@ -51,7 +51,7 @@ func startPostgres(t *testing.T, authority *certtest.Authority) (url func(user s
 
 // middlewareOf returns a function that sends a retry to a service with the middleware. The operation must not run.
 func middlewareOf(c *rig.Cluster) func(account, key string) rig.Reply {
-	service := client.Middleware(c.Keeper, client.Options{Tenant: client.HeaderTenant("X-Account")})(
+	service := client.Middleware(c.Keeper, client.Options{Account: client.HeaderAccount("X-Account")})(
 		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { c.T.Error("an operation ran again") }))
 	return func(account, key string) rig.Reply {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/charge", nil)
