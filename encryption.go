@@ -200,7 +200,7 @@ func (e *Encryption) Describe(k EncryptionKey) string {
 	since, text := e.Since.Time().UTC().Format(time.RFC3339), ""
 	switch nodes := strings.Join(k.Nodes, ", "); {
 	case k.State == KeyWrites && k.ID == "":
-		return strings.TrimSuffix("new data is NOT encrypted on "+nodes, " on ") // Earlier releases name no nodes.
+		return "new data is NOT encrypted on " + nodes
 	case k.State == KeyWrites:
 		return "encrypts new data since " + since
 	case k.State == KeyWaiting:

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/onced/onced/internal/releases"
 )
 
 // Health summarizes the state of a cluster.
@@ -136,6 +138,10 @@ func (s *ClusterStatus) checkMember(m Member, now time.Time) {
 		s.addProblem("the disk of %s is nearly full: free some space", m.ID)
 	case s.Lag(m) > maxLag:
 		s.addProblem("%s is %d log entries behind: if the number grows, check its disk, CPU load, and network", m.ID, s.Lag(m))
+	}
+	if m.MaxFeatureLevel != 0 && releases.IsTooOld(m.Version, m.MaxFeatureLevel) {
+		s.addProblem("%s runs a release before %s, and no newer node can start while it runs: stop it, and upgrade it; see %s",
+			m.ID, releases.Oldest, releases.Guide)
 	}
 	for _, c := range m.Certificates {
 		if now.After(c.RenewalTime()) {

@@ -50,6 +50,8 @@ func TestAssess(t *testing.T) {
 		{"certificate has expired", member("n1", "leader", certificate(-4, -1)), member("n2", "follower"), Degraded,
 			[]string{"the certificate of n1 in http_tls_cert expired at 2026-12-23T03:00:00Z: "}, "", nil},
 		{"upgrade", member("n1", "leader"), member("n2", "follower", func(m *Member) { m.Version = "v2" }), Healthy, nil, "different versions (v1, v2)", nil},
+		{"too old", member("n1", "leader"), member("n2", "follower", func(m *Member) { m.MaxFeatureLevel = 11 }), Degraded,
+			[]string{"n2 runs a release before 1.3.0"}, "", nil},
 		{"unknown keys", member("n1", "leader"), member("n2", "follower"), Healthy, nil, "add a lookup", unknown},
 	} {
 		s := ClusterStatus{NodeID: "n3", Role: "follower", Leader: "n1", CommitIndex: 5000, Members: []Member{tc.n1, tc.n2, member("n3", "follower")}, UnknownKeys: tc.unknown}

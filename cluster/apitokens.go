@@ -12,7 +12,6 @@ import (
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/findings"
-	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/watchable"
 	"github.com/onced/onced/store"
 )
@@ -163,24 +162,8 @@ func (v *tokenView) ListAPITokens(ctx context.Context) (onced.APITokenList, erro
 
 // ChangeAPITokens implements onced.APITokens.
 func (v *tokenView) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
-	level, feature := uint32(fsm.SecretsLevel), "a token in the cluster"
-	if change.Create != nil && choosesDefaultTenant(*change.Create) {
-		level, feature = defaultTenantLevel, "a token with a default tenant"
-	}
-	if err := v.node.AwaitLevel(ctx, level, feature); err != nil {
-		return onced.APITokenList{}, err
-	}
 	if _, _, err := v.node.Submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
 		return onced.APITokenList{}, err
 	}
 	return v.ListAPITokens(ctx)
-}
-
-// defaultTenantLevel is the feature level from which a token that reaches all tenants can have its own default tenant. After a
-// downgrade, nobody could create the replacement of such a token.
-const defaultTenantLevel = 12
-
-func choosesDefaultTenant(t onced.APIToken) bool {
-	c := tokens.CredentialOf(t)
-	return c.Roles&tokens.ReachAllTenants != 0 && c.DefaultTenant() != tokens.FallbackTenant
 }

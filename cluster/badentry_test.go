@@ -64,7 +64,7 @@ func runRecovery(cfg OfflineConfig) error {
 func exportTwoKeys(t *testing.T, cfg OfflineConfig) string {
 	t.Helper()
 	var log bytes.Buffer
-	stored, err := OpenStoredKeys(t.Context(), cfg.DataDir, slog.New(slog.NewTextHandler(&log, nil)))
+	stored, err := OpenEncryptedKeys(t.Context(), cfg.DataDir, nil, slog.New(slog.NewTextHandler(&log, nil)))
 	noError(t, err)
 	page, err := stored.Export(t.Context(), "")
 	noError(t, err, stored.Close())

@@ -13,7 +13,7 @@ import (
 	"github.com/onced/onced/cluster/catchup"
 )
 
-// pathKeepLog takes catchup.Needs in JSON. Older releases do not know it.
+// pathKeepLog takes catchup.Needs in JSON.
 const pathKeepLog = "/cluster/keep-log"
 
 const catchUpInterval = time.Second

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -117,42 +116,30 @@ func (c *checksums) callVoters(ctx context.Context, voters []raft.Server, mark u
 		if r.err != nil || size < 0 || !slices.Contains(voters, r.from) {
 			continue
 		}
-		report := replicas.Mark{Index: mark, Checksum: checksum}
-		if v, err := parseVarints(r.body[size:], 1); err == nil { // Before 1.3.0, nodes respond only at the requested mark.
-			report.Index = v[0]
+		if index, err := parseVarints(r.body[size:], 1); err == nil {
+			reports[peer.NodeName(r.from.ID)] = replicas.Mark{Index: index[0], Checksum: checksum}
 		}
-		reports[peer.NodeName(r.from.ID)] = report
 	}
 	return reports
 }
 
 // handle takes the index of a mark, the leader's term, and undecidedMark. It waits a moment for the
 // mark, and returns the checksum and the index of this node's last one.
-//
-// Before 1.3.0, a leader sends only the index and ignores the one in the response, so it must get no other mark.
 func (c *checksums) handle(ctx context.Context, request []byte) ([]byte, error) {
 	n := c.node
 	v, err := parseVarints(request, 3)
-	isOldLeader := err != nil
-	if isOldLeader {
-		if v, err = parseVarints(request, 1); err != nil {
-			return nil, err
-		}
-	} else {
-		// A node that does not follow this leader may have other entries at the same indexes.
-		if leader, _ := n.leader.Get(); leader.Name == "" || leader.Term != v[1] || n.activeRaft() == nil {
-			return nil, propose.ErrNoLeader
-		}
-		c.undecidedMark.Store(v[2])
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, n.cfg.ElectionTimeout)
-		defer cancel()
+	if err != nil {
+		return nil, err
 	}
+	// A node that does not follow this leader may have other entries at the same indexes.
+	if leader, _ := n.leader.Get(); leader.Name == "" || leader.Term != v[1] || n.activeRaft() == nil {
+		return nil, propose.ErrNoLeader
+	}
+	c.undecidedMark.Store(v[2])
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.ElectionTimeout)
+	defer cancel()
 	_ = n.applier.index.wait(ctx, v[0]) // An earlier mark can be compared too.
 	mark := c.lastMark()
-	if isOldLeader && mark.Index != v[0] {
-		return nil, fmt.Errorf("the table's last mark is at entry %d", mark.Index)
-	}
 	return appendVarints(protowire.AppendFixed64(nil, mark.Checksum), mark.Index), nil
 }
 

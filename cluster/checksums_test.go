@@ -437,32 +437,3 @@ func TestIdleClusterComparesNothing(t *testing.T) {
 		}
 	})
 }
-
-// TestChecksumForOlderLeader sends the request of 1.2.0, which must not get the checksum of another mark.
-func TestChecksumForOlderLeader(t *testing.T) {
-	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
-		time.Sleep(3 * time.Second)
-		follower := c.nodes[c.follower()]
-		_, meta := follower.TableMeta()
-		if got, err := follower.ChecksumForOlderLeader(meta.MarkIndex); got != meta.MarkHistory || err != nil {
-			t.Errorf("got %x, %v; want %x", got, err, meta.MarkHistory)
-		}
-		if got, err := follower.ChecksumForOlderLeader(meta.MarkIndex - 1); err == nil {
-			t.Errorf("got %x for another mark", got)
-		}
-	})
-}
-
-// TestOlderFollowersAreCompared makes both followers respond as 1.2.0 does.
-func TestOlderFollowersAreCompared(t *testing.T) {
-	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
-		leader := c.leader()
-		c.nodes[(leader+1)%3].RespondLikeOlderRelease()
-		c.nodes[(leader+2)%3].RespondLikeOlderRelease()
-		write(t, c.nodes[leader], "k")
-		time.Sleep(3 * time.Second)
-		c.checkIncident("")
-		c.loseAndRetry(leader)
-		c.checkOutvoted(leader)
-	})
-}

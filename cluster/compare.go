@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/store"
 )
 
-// pathRange takes a rangeRequest, and returns a replicas.Range, both in JSON. Older releases do not know it.
+// pathRange takes a rangeRequest, and returns a replicas.Range, both in JSON.
 const pathRange = "/cluster/range"
 
 // rangeTimeout is how long a member can take to catch up and read a range, before it is left out.

@@ -32,9 +32,8 @@ type Config struct {
 	Replace          string // the name of a dead member whose place this node takes if its data directory is empty
 	ClusterID        string // if set, the node belongs to no other cluster and never creates one
 
-	Secret         []byte    // the cluster secret, for mutual TLS
-	VerbatimSecret []byte    // what earlier releases took for Secret in the same file, or nil
-	TLS            *peer.TLS // replaces Secret; without either, the cluster port uses cleartext on loopback
+	Secret []byte    // the cluster secret, for mutual TLS
+	TLS    *peer.TLS // replaces Secret; without either, the cluster port uses cleartext on loopback
 
 	// EncryptionKeys encrypt the data directory, as soon as all members have the same first one. See SetEncryptionKeys.
 	EncryptionKeys crypt.Ring

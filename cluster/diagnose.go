@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -19,7 +18,7 @@ const (
 )
 
 // Diagnose measures this node, and has the other members measure themselves. It takes up to 5 seconds, and needs
-// neither a leader nor a cluster. Members that do not respond, or whose release cannot do this, are left out.
+// neither a leader nor a cluster. Members that do not respond are left out.
 func (n *Node) Diagnose(ctx context.Context) onced.Diagnosis {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout+2*time.Second)
 	defer cancel()
@@ -106,15 +105,9 @@ func (n *Node) probe(ctx context.Context, addr string) (roundTrip, offset time.D
 	return roundTrip, offset, nil
 }
 
-// wallClockOf tries pathClock first, because older releases have only that call.
+// wallClockOf returns the time of the node at addr.
 func (n *Node) wallClockOf(ctx context.Context, addr string) (time.Time, error) {
-	body, err := n.link.Call(ctx, addr, pathClock, nil)
-	if refused := (*peer.StatusError)(nil); errors.As(err, &refused) {
-		body, err = n.link.Call(ctx, addr, pathWallClock, nil)
-		if unknown := (*peer.StatusError)(nil); errors.As(err, &unknown) && unknown.Code == http.StatusNotFound {
-			err = refused
-		}
-	}
+	body, err := n.link.Call(ctx, addr, pathWallClock, nil)
 	if err != nil {
 		return time.Time{}, err
 	}

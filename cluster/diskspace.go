@@ -64,7 +64,7 @@ func (n *Node) watchDiskSpace(r *raft.Raft) {
 }
 
 // askLeader asks the leader for a survey. full is the result of this node's own survey, which counts only if there is
-// no leader, or if the leader runs 1.2.0.
+// no leader.
 func (n *Node) askLeader(full bool) {
 	// Without a leader, a cluster that was full or that starts on full disks must not admit the keys that wait for the election.
 	mayBeFull := n.fullAt.Load() != nil || !n.caughtUp.Load()
@@ -73,16 +73,10 @@ func (n *Node) askLeader(full bool) {
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
 	defer cancel()
-	_, _, err := n.callLeader(ctx, pathLow, nil, time.Second)
-	// A leader of 1.2.0 responds with 404, and relies on its followers.
-	isOldLeader := errors.As(err, new(*onced.MembershipError))
-	if full && isOldLeader {
-		n.announceFull()
-	}
+	_, _, _ = n.callLeader(ctx, pathLow, nil, time.Second) // A node that stays low asks again.
 }
 
 // handleSpace takes a call with a body as the announcement of a full cluster, and any other as a reason for a survey.
-// Release 1.2.0 announces without a body, and also if only a follower finds the cluster full.
 func (n *Node) handleSpace(_ context.Context, body []byte) ([]byte, error) {
 	if len(body) > 0 {
 		n.fullAt.Store(new(time.Now()))

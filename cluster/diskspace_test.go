@@ -10,7 +10,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/lab/memnet"
 )
@@ -235,73 +234,6 @@ func TestFullClusterWaitsForItsFormerLeader(t *testing.T) {
 		disks[straggler].free.Store(enoughSpace)
 		time.Sleep(6 * time.Second)
 		c.checkFull(first, false, true)
-	})
-}
-
-// olderLink does not serve /cluster/low, like a node of release 1.2.0.
-type olderLink struct{ peer.Link }
-
-func (l olderLink) Handle(path string, h peer.Handler) {
-	if path != "/cluster/low" {
-		l.Link.Handle(path, h)
-	}
-}
-
-// wrapLinks restarts all nodes with the links that wrap returns.
-func (c *virtualCluster) wrapLinks(wrap func(i int, link peer.Link) peer.Link) {
-	c.alsoAdjust(func(i int, cfg *cluster.Config) {
-		listen := cfg.Listen
-		cfg.Listen = func(serverID string) (peer.Link, error) {
-			link, err := listen(serverID)
-			return wrap(i, link), err
-		}
-	})
-	for i := range c.nodes {
-		c.restart(i)
-	}
-}
-
-// TestOlderLeaderWithRoom expects the followers to decide, because such a leader of release 1.2.0 does no survey.
-func TestOlderLeaderWithRoom(t *testing.T) {
-	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
-		c.wrapLinks(func(_ int, link peer.Link) peer.Link { return olderLink{link} })
-		leader, first, second := c.leaderAndFollowers()
-		disks[first].free.Store(lowSpace)
-		time.Sleep(3 * time.Second)
-		c.checkFull(leader, false, true)
-		disks[second].free.Store(lowSpace)
-		time.Sleep(time.Second)
-		c.checkStaysFull(10*time.Second, leader, first, second)
-		disks[second].free.Store(enoughSpace)
-		time.Sleep(7 * time.Second)
-		c.checkFull(leader, false, true)
-	})
-}
-
-// TestOlderFollowerFindsClusterFull sends the calls of a low follower of release 1.2.0, which count only if the leader agrees.
-func TestOlderFollowerFindsClusterFull(t *testing.T) {
-	withFakeDisks(t, 3, func(c *virtualCluster, disks []fakeDisk) {
-		var links [3]peer.Link
-		c.wrapLinks(func(i int, link peer.Link) peer.Link {
-			links[i] = link
-			return link
-		})
-		c.net.SetHook(func(m memnet.Message) memnet.Fault { return memnet.Fault{Refuse: m.Path == "/cluster/low"} })
-		leader, older, other := c.leaderAndFollowers()
-		for _, full := range []bool{false, true} {
-			disks[older].free.Store(lowSpace)
-			if full {
-				disks[other].free.Store(lowSpace)
-			}
-			for _, to := range []int{leader, other} {
-				if _, err := links[older].Call(c.t.Context(), c.peers[to].Address, "/cluster/full", nil); err != nil {
-					c.t.Fatal(err)
-				}
-			}
-			time.Sleep(2 * time.Second)
-			c.checkFull(leader, full, true)
-			c.checkFull(other, full, true)
-		}
 	})
 }
 

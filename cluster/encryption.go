@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/internal/releases"
 )
 
 // Each node encrypts its own files, but it must be able to read the snapshots and backups of all others. So the leader names the
@@ -197,7 +198,7 @@ func (u *upkeep) agreeOnKey(ctx context.Context) {
 			waiting = ""
 		}
 		u.findings.Set(onced.FindingEncryption, waiting)
-		if next == "" || next == current || u.table.Meta().FeatureLevel() < fsm.SecretsLevel {
+		if next == "" || next == current || u.table.Meta().FeatureLevel() < releases.MinLevel {
 			return
 		}
 		// No member can be added between the calls and the change. After an error, the loop tries again.

@@ -250,8 +250,10 @@ func TestFoundersNeedTheSameKey(t *testing.T) {
 // TestJoinBeforeTheKeyTakesOver adds a node to a cluster that encrypts its files, but whose log names no key yet.
 func TestJoinBeforeTheKeyTakesOver(t *testing.T) {
 	keys := keyFiles{"n1": {keyA}, "n2": {keyA}, "n3": {keyA}}
-	inVirtualTime(t, func(cfg *cluster.Config) { keys.adjust(cfg); cfg.SetMaxLevel(fsm.SecretsLevel - 1) }, func(c *virtualCluster) {
-		c.waitKeys("A waiting")
+	inVirtualTime(t, keys.adjust, func(c *virtualCluster) {
+		c.alsoAdjust(func(_ int, cfg *cluster.Config) { cfg.SetMaxLevel(fsm.BaseLevel) })
+		c.createAgain()
+		c.waitLowLevel() // The leader names a key only from level 12.
 		c.wantRefusal(c.addNode("n4", 0), "node n4 has no --encryption-key-file")
 	})
 }

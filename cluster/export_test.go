@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
@@ -59,11 +58,6 @@ func (c *Config) SetMaxLevel(level uint32) { c.maxLevel = level }
 
 // AgreeOnLevel makes the leader write entries of the given version.
 func (n *Node) AgreeOnLevel(level uint32) { n.agreedLevel.Store(level) }
-
-// RequireLevel calls keysNode.RequireLevel.
-func (n *Node) RequireLevel(level uint32) error {
-	return keysNode{n}.RequireLevel(level, "this feature")
-}
 
 // Memberships returns the names of the members after each change in the log. Learners are in parentheses.
 func (n *Node) Memberships() (all []string) {
@@ -129,20 +123,4 @@ func (n *Node) CountChecksumCalls() *atomic.Int64 {
 		return n.checksums.handle(ctx, request)
 	})
 	return calls
-}
-
-// ChecksumForOlderLeader returns what release 1.2.0 would read from the node's response.
-func (n *Node) ChecksumForOlderLeader(mark uint64) (uint64, error) {
-	response, err := n.checksums.handle(context.Background(), appendVarints(nil, mark))
-	checksum, _ := protowire.ConsumeFixed64(response)
-	return checksum, err
-}
-
-// RespondLikeOlderRelease makes the node ignore all but the mark in a call for its checksum, and return only the checksum.
-func (n *Node) RespondLikeOlderRelease() {
-	n.link.Handle(pathChecksum, func(_ context.Context, request []byte) ([]byte, error) {
-		mark, _ := protowire.ConsumeVarint(request)
-		checksum, err := n.ChecksumForOlderLeader(mark)
-		return protowire.AppendFixed64(nil, checksum), err
-	})
 }

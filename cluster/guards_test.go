@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/fsm"
 )
 
 // payment returns a reserve with once_per.
@@ -160,24 +158,5 @@ func TestGuardsSurviveAnExport(t *testing.T) {
 			r.Tenant = "imported"
 			c.wantReserve(1, r, code)
 		}
-	})
-}
-
-func TestGuardsFailClosedBeforeTheirLevel(t *testing.T) {
-	inVirtualTime(t, func(cfg *cluster.Config) {
-		if slowHeartbeats(cfg); cfg.NodeID == "n3" {
-			cfg.SetMaxLevel(fsm.GuardLevel - 1)
-		}
-	}, func(c *virtualCluster) {
-		ctx, n, r := c.t.Context(), c.nodes[0], payment("a", "A-1").WithDefaults()
-		_, reserving := n.Reserve(ctx, r)
-		_, allowing := n.Allow(ctx, onced.AllowRequest{ID: r.ID, Reason: "r"})
-		_, importing := n.Import(ctx, onced.ImportRequest{Items: []onced.Item{{ID: r.ID, State: onced.StateUnknown, Subject: r.Subject}}})
-		for _, err := range []error{reserving, allowing, importing} {
-			if onced.CodeOf(err) != onced.CodeUnavailable || !strings.Contains(err.Error(), "needs feature level 7") {
-				c.t.Errorf("got %v, want a refusal that names the level", err)
-			}
-		}
-		c.checkReserve(0, "a", "")
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -22,7 +21,7 @@ import (
 	"github.com/onced/onced/internal/replicas"
 )
 
-// pathHistory returns a historyReply in JSON. Older releases do not know it.
+// pathHistory returns a historyReply in JSON.
 const pathHistory = "/cluster/history"
 
 // historyReply describes the history of a node.
@@ -37,7 +36,7 @@ type historyReply struct {
 // old copy of its disk.
 //
 // The guard acts only on proof, which has two sources. The guard asks each new leader for its history, and it reads the
-// indexes and terms in each message, which also works if the leader runs an older release.
+// indexes and terms in each message, which also works if that call fails.
 //
 //   - A leader must have all entries that were committed up to its term. The guard compares its whole log, unless this
 //     node is already in a later term.
@@ -182,7 +181,7 @@ func (g *historyGuard) committed(l *leaderCheck) (end lineage.Span, current bool
 	return end, l.term >= g.raft.CurrentTerm()
 }
 
-// ask compares the leader's history with own. The reply is empty if the leader runs an older release.
+// ask compares the leader's history with own.
 func (g *historyGuard) ask(l *leaderCheck, own lineage.Spans, current bool) (historyReply, error) {
 	reply, err := callHistory(g.ctx, g.link, l.addr)
 	if err != nil {
@@ -259,14 +258,11 @@ func (g *historyGuard) checkSnapshot(l *leaderCheck, m *raft.InstallSnapshotRequ
 	return nil
 }
 
-// callHistory returns the history of the node at addr. It is empty if that node runs an older release.
+// callHistory returns the history of the node at addr.
 func callHistory(ctx context.Context, link peer.Link, addr string) (reply historyReply, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	body, err := link.Call(ctx, addr, pathHistory, nil)
-	if status, ok := errors.AsType[*peer.StatusError](err); ok && status.Code == http.StatusNotFound {
-		return reply, nil
-	}
 	if err == nil {
 		err = json.Unmarshal(body, &reply)
 	}

@@ -26,6 +26,9 @@ func (h keysNode) Submit(ctx context.Context, c *command.Command, source propose
 		ctx, cancel = context.WithTimeout(ctx, h.n.cfg.RequestTimeout)
 		defer cancel()
 	}
+	if err := h.n.awaitMinLevel(ctx); err != nil {
+		return fsm.Result{}, false, keys.Unavailable(err)
+	}
 	result, err := h.n.retrier.Submit(ctx, c, source)
 	var gaveUp *propose.GaveUpError
 	unknown = errors.As(err, &gaveUp) && gaveUp.Unknown
@@ -54,30 +57,7 @@ func (h keysNode) WithRequestTimeout(ctx context.Context) (context.Context, cont
 	return h.n.withRequestTimeout(ctx)
 }
 
-func (h keysNode) RequireLevel(level uint32, feature string) error {
-	current := h.n.featureLevel()
-	if current >= level {
-		return nil
-	}
-	if err := h.n.Ready(); err != nil { // The table may be out of date.
-		return keys.Unavailable(err)
-	}
-	problem := onced.Problemf(onced.CodeUnavailable, "%s needs feature level %d, but the cluster has level %d: "+
-		"upgrade all nodes, and make sure that all of them are running", feature, level, current)
-	problem.Retry = onced.RetryStop
-	return problem
-}
-
-// levelWait is enough for a new cluster to raise its feature level.
-const levelWait = 2 * time.Second
-
-func (h keysNode) AwaitLevel(ctx context.Context, level uint32, feature string) error {
-	const pause = 20 * time.Millisecond
-	for waited := time.Duration(0); h.n.featureLevel() < level && waited < levelWait && sleep(ctx, pause); {
-		waited += pause
-	}
-	return h.RequireLevel(level, feature)
-}
+func (h keysNode) AwaitMinLevel(ctx context.Context) error { return h.n.awaitMinLevel(ctx) }
 
 func (h keysNode) Ready() error { return h.n.Ready() }
 

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/fsm"
 )
 
 // TestEachQuestionGoesToOneService lets services poll all nodes at once, after the leader that granted the keys is gone.
@@ -146,33 +144,6 @@ func TestStepsSurviveAnExport(t *testing.T) {
 		done, _ := n.Complete(ctx, onced.CompleteRequest{ID: op.ID, Token: op.Token, Response: response("ok")})
 		if r, err := n.Get(ctx, onced.GetRequest{ID: step.ID}); err != nil || r.ExpiresAt != done.ExpiresAt {
 			c.t.Errorf("got %+v, %v, want the step to expire at %d", r, err, done.ExpiresAt)
-		}
-	})
-}
-
-// TestLookupsNeedTheirLevel verifies that an older node never has to read a lookup, a step, or an attempt.
-func TestLookupsNeedTheirLevel(t *testing.T) {
-	old := func(cfg *cluster.Config) {
-		slowHeartbeats(cfg)
-		cfg.SetMaxLevel(fsm.LookupLevel - 1)
-	}
-	inVirtualTime(t, old, func(c *virtualCluster) {
-		ctx, n := c.t.Context(), c.nodes[0]
-		_, answered := n.Answer(ctx, onced.AnswerRequest{ID: id("k"), Token: 1})
-		_, withSteps := n.Reserve(ctx, onced.ReserveRequest{ID: id("k"), Steps: true})
-		_, withLookup := n.Reserve(ctx, onced.ReserveRequest{ID: id("k"), Timeout: time.Second, Lookup: &onced.Lookup{}})
-		_, asStep := n.Reserve(ctx, stepRequest(onced.Record{ID: id("k"), Token: 1}, "charge"))
-		for i, err := range []error{answered, withSteps, withLookup, asStep} {
-			if err == nil || !strings.Contains(err.Error(), "upgrade all nodes") {
-				c.t.Errorf("call %d: got %v, want a refusal that names the upgrade", i, err)
-			}
-		}
-		first := c.reserve(onced.ReserveRequest{ID: id("k"), Lease: time.Second})
-		time.Sleep(5 * time.Second)
-		second := c.reserve(onced.ReserveRequest{ID: id("k"), Takeover: first.Token})
-		err := n.Release(ctx, onced.ReleaseRequest{ID: id("k"), Token: second.Token, ByLookup: true})
-		if h, _ := n.KeyHistory(ctx, id("k")); err != nil || second.Attempts != nil || h.Attempts != nil {
-			c.t.Errorf("got the attempts %v and %v, and %v, want none", second.Attempts, h.Attempts, err)
 		}
 	})
 }

@@ -115,7 +115,8 @@ func (n *Node) openGapsForLosses(ctx context.Context) {
 	every(ctx, lossInterval/10, func() {
 		for _, member := range n.losses.members() {
 			meta := n.table.Meta()
-			if meta.FeatureLevel() < fsm.RouteLevel || meta.Routes != nil && slices.Contains(meta.Routes.Losses, member) {
+			hasGap := meta.Routes != nil && slices.Contains(meta.Routes.Losses, member)
+			if hasGap || !n.hasMinLevel() {
 				continue
 			}
 			if n.writeCommand(ctx, fsm.RoutesCommand(&command.ChangeRoutes{LostKeysOf: member})) == nil {

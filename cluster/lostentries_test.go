@@ -19,13 +19,14 @@ import (
 	"github.com/onced/onced/cluster/peer"
 )
 
-// oldLink is the link of a release that cannot describe its history.
+// oldLink is the link of a node that knows nothing of its history, like one with the data of an old release.
 type oldLink struct{ peer.Link }
 
 func (l oldLink) Handle(path string, h peer.Handler) {
-	if path != "/cluster/history" {
-		l.Link.Handle(path, h)
+	if path == "/cluster/history" {
+		h = func(context.Context, []byte) ([]byte, error) { return []byte("{}"), nil }
 	}
+	l.Link.Handle(path, h)
 }
 
 // likeOldRelease returns an adjustment for short logs and, if old is true, for oldLink.
@@ -145,7 +146,7 @@ func (c *virtualCluster) waitLoss(seenBy, last int) {
 // wantStoredKeys checks the number of completed keys with the prefix in the directory of a stopped node.
 func wantStoredKeys(t testing.TB, dir, prefix string, want int) {
 	t.Helper()
-	stored, err := cluster.OpenStoredKeys(context.Background(), dir, testLogger(t))
+	stored, err := cluster.OpenEncryptedKeys(context.Background(), dir, nil, testLogger(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,7 +239,7 @@ func TestRemovedNodeKeepsLastCopy(t *testing.T) {
 	}
 }
 
-// TestUnprovenSnapshot covers the case that cannot be decided: an older release sends a snapshot from a later term.
+// TestUnprovenSnapshot covers the case that cannot be decided: a leader without a history sends a snapshot from a later term.
 func TestUnprovenSnapshot(t *testing.T) {
 	inVirtualTime(t, likeOldRelease(true), func(c *virtualCluster) {
 		last := c.loseKeys(incident{lost: 2, later: 50, leaderSnapshot: true})

@@ -4,14 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/fsm"
 )
 
 // calling returns the reserve of a named operation whose key is its input, and the value of its guard.
@@ -119,22 +116,6 @@ func TestRetryWaitsForANamedOperation(t *testing.T) {
 			c.t.Errorf("got %+v, %v; want a replay", got, err)
 		}
 		holder.Wait()
-	})
-}
-
-func TestNamedOperationFailsClosedBeforeItsLevel(t *testing.T) {
-	inVirtualTime(t, func(cfg *cluster.Config) {
-		if slowHeartbeats(cfg); cfg.NodeID == "n3" {
-			cfg.SetMaxLevel(fsm.NamedLevel - 1)
-		}
-	}, func(c *virtualCluster) {
-		_, reserving := c.nodes[0].Reserve(c.t.Context(), calling("a"))
-		_, resuming := c.nodes[0].Resolve(c.t.Context(), onced.ResolveRequest{ID: id("a"), Resume: true})
-		for _, err := range []error{reserving, resuming} {
-			if onced.CodeOf(err) != onced.CodeUnavailable || !strings.Contains(err.Error(), "needs feature level 10") {
-				c.t.Errorf("got %v, want a refusal that names the level", err)
-			}
-		}
 	})
 }
 

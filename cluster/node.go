@@ -85,7 +85,7 @@ type Node struct {
 	membersUpdate sync.Mutex    // held while members is replaced
 	memberChange  chan struct{} // holds a value while the leader changes the membership
 	silences      silences
-	agreedLevel   atomic.Uint32 // the feature level that all members have reported to this leader, or 0
+	agreedLevel   atomic.Uint32 // the feature level that this leader has found in commonLevel, or 0
 	raftConfig    sync.Mutex    // held while Raft's settings are changed
 
 	notices     memberNotices

@@ -9,7 +9,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/protect"
 )
 
@@ -100,21 +99,4 @@ func TestLogExplainsBlockedOrders(t *testing.T) {
 			t.Errorf("the log has %q %d times, want %d:\n%s", text, got, want, log)
 		}
 	}
-}
-
-func TestPaysFailsClosedBeforeItsLevel(t *testing.T) {
-	inVirtualTime(t, func(cfg *cluster.Config) {
-		if slowHeartbeats(cfg); cfg.NodeID == "n3" {
-			cfg.SetMaxLevel(fsm.OrderLevel - 1)
-		}
-	}, func(c *virtualCluster) {
-		ctx, n, r := c.t.Context(), c.nodes[0], paying("a", "7").WithDefaults()
-		_, reserving := n.Reserve(ctx, r)
-		_, importing := n.Import(ctx, onced.ImportRequest{Items: []onced.Item{{ID: r.ID, State: onced.StateUnknown, Subject: r.Subject}}})
-		for _, err := range []error{reserving, importing} {
-			if onced.CodeOf(err) != onced.CodeUnavailable || !strings.Contains(err.Error(), "needs feature level 9") {
-				c.t.Errorf("got %v, want a refusal that names the level", err)
-			}
-		}
-	})
 }

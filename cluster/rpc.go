@@ -56,7 +56,7 @@ func (n *Node) registerHandlers() {
 	n.handle(pathFull, n.handleSpace)
 	n.handle(pathLow, n.handleSpace)
 	n.handle(pathChecksum, n.checksums.handle)
-	n.handle(pathRange, n.handleRange)
+	n.handle(pathRange, n.handleRange) // before pathState; see isTooOld
 	n.handle(pathState, func(_ context.Context, request []byte) ([]byte, error) { return json.Marshal(n.stateFor(request)) })
 	n.handle(pathPurge, n.upkeep.handlePurge)
 	n.handle(pathReplays, n.replays.Handle)

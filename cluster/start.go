@@ -120,7 +120,7 @@ func (c Config) openPort(serverID, addr, advertise string) (*peer.Port, error) {
 	tls := c.TLS
 	if tls == nil && c.Secret != nil {
 		var err error
-		if tls, err = peer.SavedSecretTLS(c.Secret, c.VerbatimSecret, c.NodeID); err != nil {
+		if tls, err = peer.SecretTLS(c.Secret, c.NodeID); err != nil {
 			return nil, bootstrap.Refusef("%w", err)
 		}
 	}
@@ -146,6 +146,7 @@ func (n *Node) assemble() error {
 		ServerID: string(n.serverID), Addr: n.link.Addr(), Peers: n.cfg.Peers, Join: n.cfg.Join, Link: n.link, Storage: n.dir,
 		Replace: n.cfg.Replace, ClusterID: n.cfg.ClusterID, MaxLevel: n.cfg.maxLevel, Seat: guard,
 		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit, Keys: n.upkeep.joinKeys,
+		IsTooOld: n.isTooOld,
 	})
 	if err != nil {
 		return err

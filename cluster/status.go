@@ -93,7 +93,7 @@ type memberState struct {
 	AppliedIndex uint64 `json:"applied_index"`
 	NotReady     string `json:"not_ready,omitempty"`   // the error of Ready
 	CatchingUp   bool   `json:"catching_up,omitempty"` // it has not caught up with the leader since it started
-	LowSpace     bool   `json:"low_space,omitempty"`   // 1.1.0 does not report it
+	LowSpace     bool   `json:"low_space,omitempty"`
 	onced.MemberInfo
 	Notices *noticeList `json:"notices,omitempty"` // nil if the caller already has them
 	down    bool        // the member does not respond
@@ -293,6 +293,8 @@ func (n *Node) Ready() error {
 		return errors.New("no leader is known")
 	case !n.caughtUp.Load():
 		return errors.New("this node is catching up with the leader")
+	case !n.hasMinLevel():
+		return errLowLevel
 	case !n.isVoter():
 		return errors.New("this node is not a voter yet")
 	case low != nil && n.fullAt.Load() == nil: // In a full cluster, there may be no other node to complete and replay.

@@ -18,13 +18,8 @@ import (
 // StoredKeys reads the keys in the data directory of a stopped node.
 type StoredKeys struct{ dir *store.Dir }
 
-// OpenStoredKeys opens a data directory, and updates its table from its log as the node would at its next start. It
-// stops before an entry that cannot be applied, and logs what it leaves out. The caller must close the result.
-func OpenStoredKeys(ctx context.Context, dataDir string, log *slog.Logger) (*StoredKeys, error) {
-	return OpenEncryptedKeys(ctx, dataDir, nil, log)
-}
-
-// OpenEncryptedKeys is like OpenStoredKeys for a data directory that can be encrypted.
+// OpenEncryptedKeys opens a data directory, which can be encrypted, and updates its table from its log as the node would at
+// its next start. It stops before an entry that cannot be applied, and logs what it leaves out. The caller must close the result.
 func OpenEncryptedKeys(ctx context.Context, dataDir string, encryption crypt.Ring, log *slog.Logger) (*StoredKeys, error) {
 	if err := checkDataDir(dataDir); err != nil {
 		return nil, err

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/protect"
 )
 
@@ -31,16 +29,9 @@ func TestFirstRetryUsesLog(t *testing.T) {
 	})
 }
 
-func TestTransferAtBaseLevel(t *testing.T) {
-	old := func(cfg *cluster.Config) {
-		slowHeartbeats(cfg)
-		cfg.SetMaxLevel(fsm.BaseLevel)
-	}
-	inVirtualTime(t, old, func(c *virtualCluster) {
+func TestExportOfRunningOperation(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		ctx, n := c.t.Context(), c.nodes[0]
-		if _, err := n.Import(ctx, importOne); err == nil || onced.AsProblem(err).Advice() != onced.RetryStop {
-			c.t.Errorf("importing: got %v, want a final refusal", err)
-		}
 		for _, scope := range []string{"", protect.InternalScope} {
 			if _, err := n.Reserve(ctx, onced.ReserveRequest{ID: onced.ID{Tenant: "acme", Scope: scope, Key: "running"}}); err != nil {
 				c.t.Fatal(err)

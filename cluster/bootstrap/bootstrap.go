@@ -46,6 +46,8 @@ type Config struct {
 	Keys     func() string        // returns JoinRequest.Keys; optional
 	HasState func() bool          // reports whether the directory contains a Raft log entry or a snapshot
 	Members  func() []raft.Server // returns the cluster's members, or none before Raft runs
+	// IsTooOld reports whether the node at an address runs a release that this node cannot run beside; optional.
+	IsTooOld func(ctx context.Context, addr string) bool
 	// Admit has the leader add a learner. A *onced.MembershipError is final unless its status is 425.
 	// After other errors, the node asks again.
 	Admit func(context.Context, JoinRequest) error
@@ -112,6 +114,9 @@ func (b *Bootstrapper) checkSettings() error {
 // Storage.
 func (b *Bootstrapper) Run(ctx context.Context) (Decision, error) {
 	d, err := b.find(ctx)
+	if err == nil {
+		err = b.checkReleases(ctx, d.ClusterID, b.storedMembers())
+	}
 	if err == nil && b.cfg.Seat != nil {
 		err = b.cfg.Seat.Enter(ctx)
 	}

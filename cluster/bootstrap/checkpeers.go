@@ -2,7 +2,10 @@ package bootstrap
 
 import (
 	"context"
+	"sync"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/cluster/peer"
 )
@@ -54,4 +57,45 @@ func (b *Bootstrapper) otherMembers() []Peer {
 		}
 	}
 	return others
+}
+
+// checkReleases returns a *RefusedError if one of the members or peers runs a release that is too old. It skips those that do
+// not respond, so that the nodes can start in any order after all have stopped.
+func (b *Bootstrapper) checkReleases(ctx context.Context, clusterID string, members []raft.Server) error {
+	addrs := map[string]bool{}
+	for _, m := range members {
+		addrs[string(m.Address)] = true
+	}
+	for _, p := range b.otherPeers() {
+		addrs[p.Address] = true
+	}
+	delete(addrs, b.cfg.Addr)
+	refusals := make(chan error, len(addrs))
+	var calls sync.WaitGroup
+	for addr := range addrs {
+		calls.Go(func() {
+			if !b.isTooOld(ctx, addr) {
+				return
+			}
+			// Another cluster may have the address by now.
+			if h, err := b.sendHello(ctx, addr); err == nil && h.ClusterID == clusterID {
+				refusals <- refuseOldMember(h)
+			}
+		})
+	}
+	calls.Wait()
+	close(refusals)
+	return <-refusals
+}
+
+func (b *Bootstrapper) isTooOld(ctx context.Context, addr string) bool {
+	return b.cfg.IsTooOld != nil && b.cfg.IsTooOld(ctx, addr)
+}
+
+// storedMembers returns the members in the data directory.
+func (b *Bootstrapper) storedMembers() []raft.Server {
+	if b.cfg.Seat == nil {
+		return nil
+	}
+	return b.cfg.Seat.StoredMembers()
 }

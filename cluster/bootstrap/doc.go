@@ -32,6 +32,7 @@
 //     one has no effect on a new directory.
 //   - A node whose directory has an identity starts even if no other node responds. Package seat
 //     decides whether it may take part in Raft.
+//   - A node neither starts Raft nor joins while a member responds whose release is too old, and admits no such node.
 //   - A node that has created a cluster and is still alone in it refuses Config.Join.
 //   - A [RefusedError] ends the node. Its message is one line that says what to do.
 package bootstrap

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/releases"
 	"github.com/onced/onced/store"
 )
 
@@ -103,6 +104,9 @@ func (b *Bootstrapper) handleJoin(ctx context.Context, r JoinRequest) ([]byte, e
 	}
 	if h.ServerID != r.ServerID || h.ClusterID != r.ClusterID || h.Phase != store.PhaseJoining || h.HasState {
 		return nil, conflict("the node at %s is %s of cluster %q, in phase %q", r.Address, h.ServerID, h.ClusterID, h.Phase)
+	}
+	if b.isTooOld(ctx, r.Address) {
+		return nil, conflict("node %s runs a release before %s: install the release that the members run", h.NodeID, releases.Oldest)
 	}
 	err = b.cfg.Admit(ctx, r)
 	var refused *onced.MembershipError

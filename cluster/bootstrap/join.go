@@ -56,6 +56,9 @@ func (b *Bootstrapper) joinCluster(ctx context.Context, h Hello) (Decision, erro
 				"remove that member first", h.ClusterID, peer.NodeName(m.ID), b.cfg.Addr)
 		}
 	}
+	if err := b.checkReleases(ctx, h.ClusterID, h.Members); err != nil {
+		return Decision{}, err
+	}
 	id, created, err := b.setIdentity(h.ClusterID, store.PhaseJoining)
 	switch {
 	case err != nil:

@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"fmt"
 
+	"github.com/onced/onced/internal/releases"
 	"github.com/onced/onced/store"
 )
 
@@ -94,6 +95,13 @@ func refuseAddress(p Peer, h Hello) *RefusedError {
 func refuseCluster(own string, h Hello) *RefusedError {
 	return Refusef("this data directory belongs to cluster %s, but node %s at %s belongs to cluster %s: "+
 		"the data directory or the address is another cluster's", own, h.NodeID, h.Address, h.ClusterID)
+}
+
+// refuseOldMember refuses to start beside a member whose release is too old.
+func refuseOldMember(h Hello) *RefusedError {
+	return Refusef("node %s at %s runs a release before %s, and this release cannot run beside it. "+
+		"Start this node with its previous release or with %[3]s, and upgrade all nodes to %[3]s first; "+
+		"or stop all older nodes, and start them with this release; see %s", h.NodeID, h.Address, releases.Oldest, releases.Guide)
 }
 
 func refuseRemoved(id store.Identity) *RefusedError {

@@ -43,19 +43,13 @@ var (
 // key of a certificate authority from the secret, and creates a certificate for this node in
 // memory. It ignores white space at the end of the secret. It returns an error if CheckSecret does.
 func SecretTLS(secret []byte, nodeID string) (*TLS, error) {
-	return SavedSecretTLS(secret, nil, nodeID)
+	return RotatingSecretTLS(func() ([]Secret, error) { return []Secret{{Value: secret}}, nil }, nodeID)
 }
 
-// SavedSecretTLS is like SecretTLS, but also connects to nodes of earlier releases. They used the file's bytes unchanged as
-// the secret, which verbatim contains. verbatim can be nil.
-func SavedSecretTLS(secret, verbatim []byte, nodeID string) (*TLS, error) {
-	return RotatingSecretTLS(func() ([]Secret, error) { return []Secret{{secret, verbatim}}, nil }, nodeID)
-}
-
-// Secret contains the arguments of SavedSecretTLS.
+// Secret is a cluster secret. Verbatim is what earlier releases took for it in the same file, or nil.
 type Secret struct{ Value, Verbatim []byte }
 
-// RotatingSecretTLS is like SavedSecretTLS for the secrets that read returns, newest first. It calls read now and at each
+// RotatingSecretTLS is like SecretTLS for the secrets that read returns, newest first. It calls read now and at each
 // reload. Two nodes connect if they have any secret in common, so a new one can be added to them in any order.
 func RotatingSecretTLS(read func() ([]Secret, error), nodeID string) (*TLS, error) {
 	return newTLS("cluster secret", peerName, func() (*credentials, error) {

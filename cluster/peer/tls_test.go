@@ -257,7 +257,8 @@ func connCount(p *Port) int {
 // TestSecretInTwoReadings connects nodes whose file has a byte order mark to those without, and to those of an earlier release.
 func TestSecretInTwoReadings(t *testing.T) {
 	const verbatim = "\ufeff" + testSecret
-	marked, err := SavedSecretTLS([]byte(testSecret), []byte(verbatim), "n1")
+	secrets := []Secret{{Value: []byte(testSecret), Verbatim: []byte(verbatim)}}
+	marked, err := RotatingSecretTLS(func() ([]Secret, error) { return secrets, nil }, "n1")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -86,6 +86,13 @@ func (g *Guard) Founder() bool {
 	return g.stored.founder
 }
 
+// StoredMembers returns the members that the data directory had when the node started.
+func (g *Guard) StoredMembers() []raft.Server {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.stored.members
+}
+
 // Held reports whether the node must not take part in Raft.
 func (g *Guard) Held() bool {
 	g.mu.Lock()

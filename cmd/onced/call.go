@@ -1,9 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"net/http"
-
 	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
@@ -11,10 +8,6 @@ import (
 func callCluster(a *cli.App, c cli.ClusterFlags, method, path string, body, response any) error {
 	c.Tenant = "" // It can describe a new token instead of the caller.
 	return c.TryNodes(a, func(n cli.NodeAPI) error {
-		err := n.CallWithin(a.Ctx, cli.WriteTimeout, method, path, body, response)
-		if cli.HasStatus(err, http.StatusNotFound) {
-			return fmt.Errorf("%s does not support this command: upgrade it", n.URL)
-		}
-		return err
+		return n.CallWithin(a.Ctx, cli.WriteTimeout, method, path, body, response)
 	})
 }

@@ -35,7 +35,7 @@ func (c *compareCommand) Run(a *cli.App) error {
 			page = replicas.Page{}
 			err := n.CallWithin(a.Ctx, cli.WriteTimeout, http.MethodGet, "/v1/cluster/comparison?cursor="+cursor, nil, &page)
 			if err != nil {
-				return skipOlderNode(n, err)
+				return err
 			}
 			if len(page.Differences) > 0 {
 				bar.Finish()
@@ -59,7 +59,7 @@ func (c *compareCommand) Run(a *cli.App) error {
 	fmt.Fprintf(a.Stderr, "Compared %s keys on %s. Keys that differ: %s.\n",
 		progress.Thousands(compared), strings.Join(page.Nodes, ", "), progress.Thousands(differences))
 	if len(page.LeftOut) > 0 {
-		fmt.Fprintf(a.Stderr, "Not compared in full: %s. Such a node is down, far behind, or older than 1.3.0.\n", strings.Join(page.LeftOut, ", "))
+		fmt.Fprintf(a.Stderr, "Not compared in full: %s. Such a node is down or far behind.\n", strings.Join(page.LeftOut, ", "))
 	}
 	switch {
 	case differences > 0:
@@ -68,14 +68,6 @@ func (c *compareCommand) Run(a *cli.App) error {
 		return cli.ExitCode(cli.ExitDegraded)
 	}
 	return nil
-}
-
-// skipOlderNode lets TryNodes continue if a node does not know the endpoint.
-func skipOlderNode(n cli.NodeAPI, err error) error {
-	if cli.HasStatus(err, http.StatusNotFound) {
-		return fmt.Errorf("%s is not a node of onced 1.3.0 or later", n.URL)
-	}
-	return err
 }
 
 func (c *compareCommand) print(a *cli.App, d replicas.Difference) {
@@ -103,7 +95,7 @@ func (c *incidentClear) Run(a *cli.App) error {
 		Cleared string `json:"cleared"`
 	}
 	err := c.TryNodes(a, func(n cli.NodeAPI) error {
-		return skipOlderNode(n, n.Call(a.Ctx, http.MethodDelete, "/v1/cluster/incident", nil, &response))
+		return n.Call(a.Ctx, http.MethodDelete, "/v1/cluster/incident", nil, &response)
 	})
 	switch {
 	case err != nil:

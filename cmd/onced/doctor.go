@@ -17,7 +17,6 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/doctor"
-	"github.com/onced/onced/internal/releases"
 )
 
 type doctorCommand struct {
@@ -65,10 +64,6 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 			d, errs[i] = diagnose(ctx, node)
 		}
 		for _, n := range d.Nodes {
-			// Only the status has the feature level, which identifies an older release.
-			if m := slices.IndexFunc(status.Members, cli.Named(n.NodeID)); m >= 0 && n.ClusterID == status.ClusterID {
-				n.Version = releases.Name(n.Version, status.Members[m].MaxFeatureLevel)
-			}
 			if !f.HasNode(n.ClusterID, n.NodeID) {
 				f.Nodes = append(f.Nodes, n)
 			}
@@ -92,14 +87,11 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 	return f
 }
 
-// diagnose returns an empty diagnosis if the node's release does not have the call.
+// diagnose returns what a node and the other members have measured.
 func diagnose(ctx context.Context, n cli.NodeAPI) (d onced.Diagnosis, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // twice the node's own limit
 	defer cancel()
 	response, err := n.Open(ctx, http.MethodGet, "/v1/cluster/diagnosis", nil)
-	if cli.HasStatus(err, http.StatusNotFound) {
-		return d, nil
-	}
 	if err != nil {
 		return d, err
 	}

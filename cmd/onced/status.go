@@ -17,7 +17,6 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/incident"
-	"github.com/onced/onced/internal/releases"
 )
 
 type statusCommand struct {
@@ -98,7 +97,7 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 		shown = cmp.Or(shown, s.ClusterID)
 	}
 	for i, s := range statuses {
-		if s.Health == "" { // from an older release
+		if s.Health == "" { // An older release must not look healthy by omission.
 			s.Assess(time.Now())
 		}
 		if errs[i] == nil && s.ClusterID == shown && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
@@ -141,8 +140,6 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 				"stop that node, and keep its data directory, because it may hold keys that this cluster lacks", s.NodeID, nodes[i].URL, s.ClusterID))
 		}
 	}
-	r.addNewerFields(statuses)
-	r.nameReleases()
 	slices.SortFunc(r.Members, func(a, b onced.Member) int { return cmp.Compare(a.ID, b.ID) })
 	if len(r.Problems) > 0 && r.Health == onced.Healthy {
 		r.Health = onced.Degraded
@@ -168,39 +165,6 @@ func emptyNodes(survey cli.Survey) (names []string) {
 func isVoter(s onced.ClusterStatus, id string) bool {
 	i := slices.IndexFunc(s.Members, cli.Named(id))
 	return i >= 0 && s.Members[i].Voter
-}
-
-// addNewerFields takes the backups and feature levels of the members from other nodes, because a leader of an older
-// release does not report them.
-func (r *statusReport) addNewerFields(statuses []onced.ClusterStatus) {
-	if r.FeatureLevel > 0 {
-		return
-	}
-	for _, s := range statuses {
-		for _, m := range s.Members {
-			i := slices.IndexFunc(r.Members, func(own onced.Member) bool { return own.ID == m.ID && !own.Down() })
-			if i >= 0 && m.MaxFeatureLevel > 0 && s.ClusterID == r.ClusterID {
-				r.Members[i].MemberInfo = m.MemberInfo
-			}
-		}
-	}
-	r.AssessBackups(time.Now())
-}
-
-// nameReleases replaces the versions that older releases report with their names, also in the hint that lists them.
-func (r *statusReport) nameReleases() {
-	var names []string // pairs of a reported version and its name
-	for i, m := range r.Members {
-		r.Members[i].Version = releases.Name(m.Version, m.MaxFeatureLevel)
-		if m.Version != "" {
-			names = append(names, m.Version, r.Members[i].Version)
-		}
-	}
-	for i, hint := range r.Hints {
-		if strings.HasPrefix(hint, "the nodes run different versions") {
-			r.Hints[i] = strings.NewReplacer(names...).Replace(hint)
-		}
-	}
 }
 
 // knowledge rates how much a node knows about the cluster. The leader knows most. A node that cannot reach the others

@@ -90,9 +90,6 @@ func TestStatusProblems(t *testing.T) {
 		{"first node is disconnected", "degraded: n1 is down: ", []onced.ClusterStatus{
 			{NodeID: "n1", Role: "candidate", Members: []onced.Member{member("n1", "follower"), member("n2", "down"), member("n3", "down")}},
 			{NodeID: "n2", Role: "follower", Leader: "n3", Members: []onced.Member{member("n1", "down"), member("n2", "follower"), member("n3", "leader")}}}},
-		{"leader without backups", "degraded: a backup is overdue", []onced.ClusterStatus{
-			{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader"), member("n2", "follower")}},
-			{NodeID: "n2", Members: []onced.Member{{ID: "n2", MemberInfo: onced.MemberInfo{MaxFeatureLevel: 3, Backup: &onced.BackupStatus{IntervalMs: 1000, NewestAt: 1}}}}}}},
 		{"another cluster", "degraded: cannot tell which cluster to use: http://n1 is in cluster a", []onced.ClusterStatus{
 			{ClusterID: "a", NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader")}}, {ClusterID: "b", NodeID: "n9"}}},
 	} {

@@ -46,9 +46,6 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 	}
 	var created wire.TokenCreated
 	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens", request, &created); err != nil {
-		if strings.Contains(err.Error(), `"default_tenant"`) { // An earlier release refuses the unknown field.
-			return fmt.Errorf("--default-tenant needs feature level 12, so upgrade all nodes: %w", err)
-		}
 		return err
 	}
 	defer c.warn(a, created) // The token stays the first line, even if a script merges both outputs.

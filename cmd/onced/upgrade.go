@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/releases"
 )
 
 type upgradeCommand struct {
@@ -94,7 +95,7 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 		Problems: s.StopProblems(node), Version: version, MaxFeatureLevel: fsm.Version,
 		FeatureLevel: max(s.FeatureLevel, firstLevel), Remaining: []string{}, members: s.Members,
 	}
-	r.Problems = append(r.Problems, unknownReleases(s)...)
+	r.Problems = append(r.Problems, unknownReleases(s, node)...)
 	r.Safe = len(r.Problems) == 0
 	var leader []string
 	for _, m := range s.Members {
@@ -113,9 +114,9 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 // firstLevel is the feature level of 0.1.0. Nodes of that release do not report a level.
 const firstLevel = 1
 
-// unknownReleases returns a problem unless the cluster and each member that responds have reported a feature level that this
-// binary can run beside.
-func unknownReleases(s onced.ClusterStatus) (problems []string) {
+// unknownReleases returns a problem unless this binary can run in the cluster, and beside each member that responds. The release
+// of the node that it replaces may be too old.
+func unknownReleases(s onced.ClusterStatus, node string) (problems []string) {
 	if s.FeatureLevel < fsm.BaseLevel {
 		return []string{"the cluster runs onced 0.1.0, which cannot be upgraded node by node: " +
 			"stop all nodes, and run onced migrate for each one"}
@@ -123,10 +124,21 @@ func unknownReleases(s onced.ClusterStatus) (problems []string) {
 	if err := fsm.CheckLevel(s.FeatureLevel); err != nil {
 		return []string{err.Error()}
 	}
+	var old []string
 	for _, m := range s.Members {
-		if !m.Down() && (m.MaxFeatureLevel < fsm.BaseLevel || m.MaxFeatureLevel > fsm.Version) {
-			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, cmp.Or(cli.Printable(m.Version), "no version")))
+		switch {
+		case m.Down():
+		case m.MaxFeatureLevel < fsm.BaseLevel, m.MaxFeatureLevel > fsm.Version:
+			version := cmp.Or(cli.Printable(m.Version), "no version")
+			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, version))
+		case m.ID != node && releases.IsTooOld(m.Version, m.MaxFeatureLevel):
+			old = append(old, m.ID)
 		}
+	}
+	if len(old) > 0 {
+		problems = append(problems, fmt.Sprintf("this binary cannot run beside a release before %s, as on %s: "+
+			"upgrade all nodes to %[1]s first, or stop all of them and start them with this binary; see %[3]s",
+			releases.Oldest, strings.Join(old, ", "), releases.Guide))
 	}
 	return problems
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/releases"
 )
 
 func TestCheckUpgrade(t *testing.T) {
@@ -26,6 +27,9 @@ func TestCheckUpgrade(t *testing.T) {
 		{"", func(s *status) { s.Members[1].MemberInfo = upgraded }, true, "each node: n3, n1\n"},
 		{"", func(s *status) { s.Members[1].MemberInfo, s.Members[2].MemberInfo = upgraded, upgraded }, true, "n1 is the last node"},
 		{"n2", func(s *status) { s.Members[1].Role, s.Members[1].MemberInfo = "down", onced.MemberInfo{} }, true, "you can stop n2 now"},
+		{"", func(s *status) { s.Members[1].Version = "v1.2.0" }, false, "a release before 1.3.0, as on n2: upgrade all nodes to 1.3.0 first"},
+		{"n3", func(s *status) { s.Members[1].MaxFeatureLevel = 11 }, false, "a release before 1.3.0, as on n2"},
+		{"n2", func(s *status) { s.Members[1].Version = "v1.2.0" }, true, "you can stop n2 now"},
 		{"n3", func(s *status) { s.Members[1].Role = "down" }, false, "n2 is down"},
 		{"", func(s *status) { s.Members[1].Voter = false }, false, "n2 is not a voter yet"},
 		{"", func(s *status) { s.Members[1].NotReady = "disk" }, false, "n2 is not ready: disk"},
@@ -34,9 +38,9 @@ func TestCheckUpgrade(t *testing.T) {
 		{"n1", func(s *status) { s.Members = s.Members[:2] }, false, "fewer than three voters"},
 		{"", func(s *status) { s.FeatureLevel = fsm.Version + 1 }, false, "cannot downgrade"},
 	} {
-		s := status{Leader: "n1", CommitIndex: 5000, FeatureLevel: fsm.BaseLevel}
+		s := status{Leader: "n1", CommitIndex: 5000, FeatureLevel: releases.MinLevel}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			s.Members = append(s.Members, onced.Member{ID: name, Voter: true, AppliedIndex: 5000, MemberInfo: onced.MemberInfo{Version: "old", MaxFeatureLevel: fsm.BaseLevel}})
+			s.Members = append(s.Members, onced.Member{ID: name, Voter: true, AppliedIndex: 5000, MemberInfo: onced.MemberInfo{Version: "old", MaxFeatureLevel: releases.MinLevel}})
 		}
 		tc.change(&s)
 		r := checkUpgrade(s, tc.node)

@@ -196,23 +196,6 @@ func TestLabelBeforeID(t *testing.T) {
 	b.waitTexts(".matches small", "acme")
 }
 
-// TestLabelsOnOldNode finds keys although the node refuses the parameters for labels and accounts.
-func TestLabelsOnOldNode(t *testing.T) {
-	c := startCluster(t)
-	proxy := c.startProxy(func(r *http.Request) {
-		if query := r.URL.Query(); query.Has("label_value") || query.Has("account") {
-			r.URL.Path = "/ui/v1/redis/markers" // It has the parameters that the list of keys had before.
-		}
-	})
-	b := startBrowser(t)
-	c.store("order-1", *newResponse("{}"))
-	b.signIn(proxy, c.operator)
-	b.lookUp("order=A-1042")
-	b.waitText(".answer", "Labels and accounts were not searched")
-	b.lookUp("order-1")
-	b.waitText("h1", "The operation ran once")
-}
-
 // TestAllowAnother opens the guard of an order that two keys block.
 func TestAllowAnother(t *testing.T) {
 	c, b := startCluster(t), startBrowser(t)

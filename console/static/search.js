@@ -15,15 +15,8 @@ const validKey = /^[ -~]{0,255}$/;
 export async function searchPage({key = '', digest, tenant, scope}, signal) {
   const name = unquote(key);
   const where = {tenant: tenant || (mayChooseTenant() ? undefined : session.tenant), scope};
-  let tooOld = false; // The calls can reach another node than the one that sent the page.
-  const list = query => findOperations(query, where, signal).catch(error => {
-    if (error.status !== 400 || !/parameter "(label|label_value|account)" is unknown/.test(error.message)) throw error;
-    tooOld = true;
-  });
-  const limits = () => [
-    where.tenant && element('p', {class: 'hint'}, `Only the tenant ${where.tenant} was searched.`),
-    tooOld && element('p', {class: 'hint'}, 'Labels and accounts were not searched, because the node is too old for that. Upgrade all nodes.'),
-  ];
+  const list = query => findOperations(query, where, signal);
+  const limits = () => where.tenant && element('p', {class: 'hint'}, `Only the tenant ${where.tenant} was searched.`);
   const indexed = !digest && name !== '';
   let lists = indexed ? (await Promise.all([...new Set([name, key])].flatMap(labelQueries).map(list))).filter(Boolean) : [];
   const account = indexed && list(accountQuery(name));
@@ -39,10 +32,10 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
     return element('section', {class: 'answer'}, element('p', {class: 'eyebrow'}, element('code', {}, name || digest)),
       element('h1', {}, hashed ? 'A record may exist' : digest ? 'No record has this digest' : 'There is no record of this key'),
       hashed || element('p', {}, 'No request has used this key, or its record was released, was deleted, or has expired.'),
-      indexed && !tooOld && element('p', {}, 'No record has it as the value of a label or as its account.'), limits());
+      indexed && element('p', {}, 'No record has it as the value of a label or as its account.'), limits());
   }
   return element('section', {}, element('h1', {}, exact ? `${matches.length} records have the key ${name}` : `Keys that begin with ${name}`), hashed,
-    matchList(matches), matches.length >= maxMatches && mayBeMore(), tooOld && limits());
+    matchList(matches), matches.length >= maxMatches && mayBeMore());
 }
 
 // findKeys returns the records that have a key, an ID, or a digest. If there are none, it returns the keys that begin with the name.

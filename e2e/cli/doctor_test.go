@@ -35,7 +35,6 @@ func TestDoctorExitCode(t *testing.T) {
 		want         string
 	}{
 		{http.StatusOK, rig.ExitDone, "3 of 3 APIs respond"},
-		{http.StatusNotFound, rig.ExitDegraded, "older release"},
 		{http.StatusInternalServerError, rig.ExitFailed, "status 500"},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,7 +13,7 @@ import (
 // TestInstall runs the commands of docs/install.md that use the files of a release, and takes a cluster from its
 // installation to its removal.
 //
-// The cluster is upgraded from release 1.2.0 to 1.3.0, which are both built from the working tree. To start with a
+// The cluster is upgraded from release 1.1.0 to 1.3.0, which are both built from the working tree. To start with a
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
 func TestInstall(t *testing.T) {
 	requireDocker(t)

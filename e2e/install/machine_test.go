@@ -24,7 +24,7 @@ type site struct {
 // newSite builds the releases and the image. The options are those of docker network create.
 func newSite(t *testing.T, options ...string) *site {
 	repository := commitCopy(t)
-	buildRelease(t, repository, "1.2.0")
+	buildRelease(t, repository, "1.1.0") // A node that calls itself 1.2.0 would be reported as too old.
 	s := &site{
 		t: t, host: host(t, buildRelease(t, repository, "1.3.0")), repository: repository, dist: repository + "/dist",
 		image: os.Getenv("ONCED_INSTALL_IMAGE"), network: uniqueName("network"), commands: map[string]string{}, used: map[string]bool{},
@@ -72,9 +72,9 @@ func (s *site) documented(heading string) string {
 	return s.commands[heading]
 }
 
-// forOldRelease returns commands that install release 1.2.0 on a machine instead of 1.3.0.
+// forOldRelease returns commands that install release 1.1.0 on a machine instead of 1.3.0.
 func forOldRelease(commands string) string {
-	return "cd /dist/1.2.0\n" + strings.ReplaceAll(commands, "1.3.0", "1.2.0")
+	return "cd /dist/1.1.0\n" + strings.ReplaceAll(commands, "1.3.0", "1.1.0")
 }
 
 func (s *site) address(container string) string {

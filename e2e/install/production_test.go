@@ -54,11 +54,11 @@ func newProduction(t *testing.T) *production {
 	p.laptop = p.boot("laptop", "10.0.3.1")
 	p.operator = p.laptop.asOperator("--interactive")
 	p.operator.run("ssh-keygen -t ed25519 -N '' -f .ssh/id_ed25519; echo 'StrictHostKeyChecking accept-new' >.ssh/config")
-	p.laptop.run("cp ~deploy/.ssh/id_ed25519.pub /shared/authorized_keys; dpkg --install /dist/1.2.0/*.deb")
+	p.laptop.run("cp ~deploy/.ssh/id_ed25519.pub /shared/authorized_keys; dpkg --install /dist/1.1.0/*.deb")
 	for n := 1; n <= 3; n++ {
-		p.nodes = append(p.nodes, p.bootNode(fmt.Sprint("node", n), fmt.Sprint("10.0.0.", n), "1.2.0"))
+		p.nodes = append(p.nodes, p.bootNode(fmt.Sprint("node", n), fmt.Sprint("10.0.0.", n), "1.1.0"))
 		service := p.boot(fmt.Sprint("service", n), fmt.Sprint("10.0.1.", n))
-		service.run("dpkg --install /dist/1.2.0/*.deb; systemd-run python3 /shared/shop.py")
+		service.run("dpkg --install /dist/1.1.0/*.deb; systemd-run python3 /shared/shop.py")
 		p.services = append(p.services, service)
 	}
 	p.haproxy = p.boot("haproxy", "10.0.2.1", "--network-alias shop.example.com")

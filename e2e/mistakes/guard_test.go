@@ -3,11 +3,9 @@
 package mistakes
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 
@@ -81,49 +79,4 @@ func TestMistakeGuardRollout(t *testing.T) {
 	if text := c.Await([]string{"routes"}, "retired").Text + c.Operate("status").Text; strings.Contains(text, "a gap") {
 		t.Errorf("the removal has opened a gap:\n%s", text)
 	}
-}
-
-// guardDuringUpgrade gives a route a guard while one node still runs the binary old. ONCED_E2E_EARLIER can name another one.
-func guardDuringUpgrade(t *testing.T, old string) {
-	old = cmp.Or(os.Getenv("ONCED_E2E_EARLIER"), old)
-	b, secret := newBank(t), rig.NewSecret(t)
-	c := rig.NewCluster(t, 3, func(n *nodes.Node) { n.Binary = old })
-	c.StartNodes()
-	upgrade := func(n *nodes.Node) {
-		c.Must(n.Stop(nodes.StopTimeout))
-		n.Binary = ""
-		c.StartNodes(n)
-	}
-	upgrade(c.Nodes[1])
-	upgrade(c.Nodes[2])
-	plain := named(b.block(plainRoute("/pay"), plainRoute("/refund")), "shop")
-	guarded := named(b.block(withOncePer(plainRoute("/pay")), plainRoute("/refund")), "shop")
-	start := func(name string, block nodes.Settings, n *nodes.Node) *nodes.Node {
-		g := newStandalone(c, name, secret, block)
-		g.Settings["nodes"] = "http://" + n.API
-		return startStandalone(c, g)
-	}
-	reloaded, unchanged := start("reloaded", plain, c.Nodes[1]), start("unchanged", plain, c.Nodes[2])
-	before, paid := payments("/pay", "before"), payments("/pay", "paid")
-	b.wantOnce(t, before, reloaded, unchanged)
-	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, guarded), "reloaded the routes"))
-	started := start("started", guarded, c.Nodes[0])
-	for _, g := range []*nodes.Node{reloaded, started} {
-		b.wantRefused(t, paid[:2], g)
-		b.wantOnce(t, payments("/refund", g.Name), g)
-		awaitLog(t, g, "responds with 503 until all nodes are upgraded")
-	}
-	b.wantOnce(t, payments("/pay", "meanwhile"), unchanged)
-	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, plain), "reloaded the routes")) // The operator can back out.
-	b.wantOnce(t, before, reloaded)
-	c.Must(rig.ContainsAll(reloadGateway(c, reloaded, guarded), "reloaded the routes"))
-
-	upgrade(c.Nodes[0])
-	for _, g := range []*nodes.Node{reloaded, started} {
-		b.wantOnce(t, append(before, paid...), g)
-		b.wantNewKeyGets(t, paid[0], g, 409, "guard_already_done")
-	}
-	// Below feature level 4, the cluster has not remembered the third gateway, so it may refuse it until it has the guard, too.
-	c.Must(rig.ContainsAll(reloadGateway(c, unchanged, guarded), "reloaded the routes"))
-	b.wantOnce(t, payments("/pay", "after"), unchanged)
 }

@@ -28,7 +28,6 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 
 	t.Run("growth", func(t *testing.T) { grow(t, old) })
 	t.Run("combined calls", func(t *testing.T) { combineWith(t, old) })
-	t.Run("guard", func(t *testing.T) { guardDuringUpgrade(t, old) })
 	t.Run("rollback", func(t *testing.T) {
 		b, secret, c := newBank(t), rig.NewSecret(t), rig.NewCluster(t, 1, nil)
 		startNew(c)

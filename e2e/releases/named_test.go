@@ -5,8 +5,6 @@ package releases
 import (
 	"context"
 	"fmt"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -64,23 +62,7 @@ var namedCalls = map[string]func(url string) (string, error){
 	},
 }
 
-// wantNamedRefused verifies that a named call fails at each node before its function runs, and that the error says what to do.
-func wantNamedRefused(t *testing.T, list []*nodes.Node) {
-	var calls sync.WaitGroup // At an upgraded node, some clients wait for the feature level until their time is up.
-	defer calls.Wait()
-	for _, n := range list {
-		for language, call := range namedCalls {
-			calls.Go(func() {
-				got, err := call("http://" + n.API)
-				if err != nil || !strings.HasPrefix(got, "error: unavailable") || !strings.Contains(got, "upgrade") {
-					t.Errorf("before the end of the upgrade, a named call of %s at %s prints %q (error: %v)", language, n.Name, got, err)
-				}
-			})
-		}
-	}
-}
-
-// wantNamedRun verifies that the refused calls now run once, and that the other nodes replay them.
+// wantNamedRun verifies that named calls run once, and that the other nodes replay them.
 func wantNamedRun(t *testing.T, list []*nodes.Node) {
 	want := "running\ntea\n"
 	for _, n := range list {

@@ -30,44 +30,120 @@ const (
 	customers     = 16  // who order at the same time
 )
 
-// TestRollingUpgrade upgrades a cluster of each release node by node, and then its gateway. The release's gateway and
-// its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once. If the release
-// can, its nodes encrypt their data, and its gateway guards each order against a second key. Named operations
-// work only after the last node.
+// oldestPeer is the oldest release whose nodes can run beside those of the working tree.
+const oldestPeer = withSetup
+
+// TestRollingUpgrade upgrades a cluster of each release since 1.3.0 node by node, takes it back, and upgrades it again. The
+// gateway follows. The release's gateway and its clients for Go, Node.js, and Python take orders all the time. Every order must
+// be charged once, and no request may fail even once.
 //
-// For releases since 1.0.0, no request may fail even once, and the load also has orders with pays and unfinished named operations.
-// New gateways and clients then join the old ones, so that the duplicates of an order reach both.
+// The nodes encrypt their data, and the gateway guards each order against a second key. The load also has orders with pays and
+// unfinished named operations. New gateways and clients then join the old ones, so that the duplicates of an order reach both.
 func TestRollingUpgrade(t *testing.T) {
 	requireScriptServices(t)
-	for _, r := range released[1:] { // The first release needs a migration.
+	for _, r := range released[slices.Index(released, oldestPeer):] {
 		t.Run(string(r), func(t *testing.T) { upgrade(t, r) })
 	}
 }
 
-func upgrade(t *testing.T, r release) {
-	source, keys := r.source(t), filepath.Join(t.TempDir(), keyFile)
-	write(t, keys, encryptionKey)
-	old, next := r.build(t, source).onced, current(t).onced
-	installed := map[string]string{}
-	cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 3,
-		Configure: func(n *nodes.Node) {
-			installed[n.Name] = old
-			if r.since(level8) {
-				n.Settings = nodes.Settings{"encryption_key_file": keys}
-			}
-		},
-		Command: func(n *nodes.Node, args []string) []string { return append([]string{installed[n.Name]}, args[1:]...) },
+// TestUpgradeWithDowntime first tries to upgrade one node of each older release, which must be refused and do no harm. It then
+// stops all nodes, and starts two of them on their data. The release's gateway stays.
+func TestUpgradeWithDowntime(t *testing.T) {
+	for _, r := range released[1:slices.Index(released, oldestPeer)] { // The first release needs a migration.
+		t.Run(string(r), func(t *testing.T) { upgradeWithDowntime(t, r) })
+	}
+}
+
+func upgradeWithDowntime(t *testing.T, r release) {
+	old, next := r.build(t, r.source(t)).onced, current(t).onced
+	cluster := startOldCluster(t, r, old)
+	m := newMarket(t, r, strings.Join(cluster.URLs(), ","))
+	m.mayFail = true
+	_, addr := m.startGateway(old)
+	m.add("gateway", addr)
+	takeOrders := func(state string) {
+		t.Helper()
+		defer m.open()()
+		m.step(state)
+	}
+	takeOrders("all nodes run " + string(r))
+
+	const refusal = "a release before 1.3.0"
+	n := cluster.Nodes[0]
+	_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes)
+	if err == nil || !strings.Contains(err.Error(), refusal) {
+		t.Fatalf("the check has the error %v, want one with %q", err, refusal)
+	}
+	must(t, n.Stop(nodes.StopTimeout))
+	n.Binary = next
+	must(t, n.Start())
+	eventually(t, func() error {
+		if n.Running() {
+			return errors.New("the new node runs beside the old ones")
+		}
+		return nil
 	})
+	if log := n.LogTail(5); !strings.Contains(log, refusal) {
+		t.Fatalf("the new node has stopped without %q:\n%s", refusal, log)
+	}
+	startWith(t, cluster, old, n)
+	takeOrders("the refused node has gone back")
+
+	must(t, cluster.Stop())
+	startWith(t, cluster, next, cluster.Nodes[:2]...)
+	takeOrders("two nodes are upgraded, and one is down")
+	startWith(t, cluster, next, cluster.Nodes[2])
+	m.replayAll()
+	wantEqualTables(t, cluster)
+}
+
+// startOldCluster starts three nodes with the binary of a release. They encrypt their data if the release can.
+func startOldCluster(t *testing.T, r release, binary string) *nodes.Cluster {
+	keys := filepath.Join(t.TempDir(), keyFile)
+	write(t, keys, encryptionKey)
+	cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 3, Configure: func(n *nodes.Node) {
+		if r.since(level8) {
+			n.Settings = nodes.Settings{"encryption_key_file": keys}
+		}
+	}})
 	must(t, err)
 	t.Cleanup(func() { cluster.Kill() })
-	within := func(wait func(ctx context.Context) error) {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		defer cancel()
-		must(t, wait(ctx))
+	startWith(t, cluster, binary, cluster.Nodes...)
+	return cluster
+}
+
+// startWith starts stopped nodes with a binary, and waits until they are ready.
+func startWith(t *testing.T, cluster *nodes.Cluster, binary string, list ...*nodes.Node) {
+	t.Helper()
+	for _, n := range list {
+		n.Binary = binary
+		must(t, n.Start())
 	}
-	must(t, cluster.Start())
-	within(func(ctx context.Context) error { return cluster.WaitReady(ctx) })
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	must(t, cluster.WaitReady(ctx, list...))
+}
+
+func wantEqualTables(t *testing.T, cluster *nodes.Cluster) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	sums, err := cluster.WaitChecksums(ctx)
+	must(t, err)
+	if len(slices.Compact(sums)) > 1 {
+		t.Fatalf("the tables of the nodes differ: %v", sums)
+	}
+	for _, n := range cluster.Nodes { // The leaders of all releases log this.
+		if log, err := os.ReadFile(n.Log); err != nil || strings.Contains(string(log), "tables differ") {
+			t.Errorf("%s has reported tables that differ, or has no log: %v", n.Name, err)
+		}
+	}
+}
+
+func upgrade(t *testing.T, r release) {
+	source := r.source(t)
+	old, next := r.build(t, source).onced, current(t).onced
+	cluster := startOldCluster(t, r, old)
 
 	m := newMarket(t, r, strings.Join(cluster.URLs(), ","))
 	oldGateway, addr := m.startGateway(old)
@@ -75,42 +151,40 @@ func upgrade(t *testing.T, r release) {
 	must(t, os.CopyFS(filepath.Join(source, "e2e/service"), os.DirFS("../frameworks/services/go")))
 	m.addService("Go", source, goBuild(t, source, "./e2e/service"))
 	m.addScriptServices(source)
-	if r.since(level10) {
-		m.extras = []extraLoad{newPaysLoad(m, gateway), newStepsLoad(m, source)}
-	}
+	m.extras = []extraLoad{newPaysLoad(m, gateway), newStepsLoad(m, source)}
 	m.phase.Store("before")
 	stop := m.open()
 	defer stop()
 	m.step("all nodes run " + string(r))
 	m.phase.Store("during")
 
-	// The leader is first, so that nodes of both releases can lead the mixed cluster.
-	var leader *nodes.Node
-	within(func(ctx context.Context) (err error) { leader, err = cluster.WaitLeader(ctx); return err })
-	for _, n := range append([]*nodes.Node{leader}, cluster.Except(leader)...) {
-		if r == level8 {
-			wantNamedRefused(t, cluster.Nodes)
-		}
-		_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
+	install := func(binary, done string) {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		leader, err := cluster.WaitLeader(ctx)
 		must(t, err)
-		must(t, n.Stop(nodes.StopTimeout))
-		m.step(n.Name + " is stopped")
-		installed[n.Name] = next
-		must(t, n.Start())
-		within(func(ctx context.Context) error { return cluster.WaitReady(ctx, n) })
-		m.step(n.Name + " is upgraded")
+		// The leader is first, so that nodes of both releases can lead the mixed cluster.
+		for _, n := range append([]*nodes.Node{leader}, cluster.Except(leader)...) {
+			_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
+			must(t, err)
+			must(t, n.Stop(nodes.StopTimeout))
+			m.step(n.Name + " is stopped")
+			startWith(t, cluster, binary, n)
+			m.step(n.Name + " is " + done)
+		}
 	}
-	_, err = run(".", next, "compare", "--nodes", m.nodes) // under load
+	install(next, "upgraded")
+	install(old, "downgraded")
+	install(next, "upgraded again")
+	_, err := run(".", next, "compare", "--nodes", m.nodes) // under load
 	must(t, err)
 	_, addr = m.startGateway(next)
-	if r.since(level10) {
-		root, err := filepath.Abs("../..")
-		must(t, err)
-		m.add("gateway", addr)
-		m.addService("Go", root, goBuild(t, root, "./e2e/frameworks/services/go"))
-		m.addScriptServices(root)
-		m.step("old and new gateways and clients take turns")
-	}
+	root, err := filepath.Abs("../..")
+	must(t, err)
+	m.add("gateway", addr)
+	m.addService("Go", root, goBuild(t, root, "./e2e/frameworks/services/go"))
+	m.addScriptServices(root)
+	m.step("old and new gateways and clients take turns")
 	gateway.moveTo(addr)
 	must(t, oldGateway.Stop(nodes.StopTimeout))
 	m.phase.Store("after")
@@ -123,18 +197,7 @@ func upgrade(t *testing.T, r release) {
 	}
 	m.replayAll()
 	m.logCounts()
-	within(func(ctx context.Context) error {
-		sums, err := cluster.WaitChecksums(ctx)
-		if len(slices.Compact(sums)) > 1 {
-			return fmt.Errorf("the tables of the nodes differ: %v", sums)
-		}
-		return err
-	})
-	for _, n := range cluster.Nodes { // The leaders of all releases log this.
-		if log, err := os.ReadFile(n.Log); err != nil || strings.Contains(string(log), "tables differ") {
-			t.Errorf("%s has reported tables that differ, or has no log: %v", n.Name, err)
-		}
-	}
+	wantEqualTables(t, cluster)
 }
 
 // market is a payment provider that counts its charges, and the shops that use it.
@@ -146,6 +209,7 @@ type market struct {
 	mux      *http.ServeMux // of the provider
 	shops    []*shop
 	extras   []extraLoad
+	mayFail  bool // a request that fails is repeated
 
 	begun, served atomic.Int64 // orders
 	phase         atomic.Value // "before", "during", or "after" the upgrade
@@ -250,7 +314,11 @@ func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
 	if m.release.since(level10) {
 		routes += ", " + paysRoute
 	}
-	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', tenant: authorization, routes: ["+routes+"]}")
+	account := "account: authorization"
+	if !m.release.since(level10) {
+		account = "tenant: authorization"
+	}
+	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', "+account+", routes: ["+routes+"]}")
 	p = spawn(m.T, onced, "gateway", "--config", filepath.Join(dir, "config"), "--gateway-secret-file", filepath.Join(dir, "secret"),
 		"--nodes", m.nodes, "--gateway-addr", addr, "--http-addr", health)
 	awaitReady(m.T, p, health, "/readyz")
@@ -270,9 +338,6 @@ func (m *market) startService(source string, args ...string) (*nodes.Process, st
 		"PORT=" + port, "ONCED_NODES=" + m.nodes, "CLIENTS=" + filepath.Join(source, "clients"),
 		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30", "PYTHONPATH=" + filepath.Join(source, "clients/python"),
 		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
-	}
-	if !m.release.since(level8) {
-		env = append(env, "OLD_CLIENT=1")
 	}
 	p := start(m.T, &nodes.Process{Args: args, Env: env})
 	awaitReady(m.T, p, addr, "/ready")
@@ -368,7 +433,7 @@ func (m *market) send(s *shop, r request) (response, error) {
 	return r.send(s.addrs[instance])
 }
 
-// persist repeats a request until it has a final response. Only releases before 1.0.0 may need that after a failure.
+// persist repeats a request until it has a final response. After a failure, that needs mayFail.
 func (m *market) persist(s *shop, r request) (got response, err error) {
 	ctx, cancel := context.WithTimeout(m.Context(), timeout)
 	defer cancel()
@@ -383,7 +448,7 @@ func (m *market) persist(s *shop, r request) (got response, err error) {
 		}
 		if err != nil {
 			m.count(failedRequests)
-			if m.release.since(level10) {
+			if !m.mayFail {
 				return nodes.Permanent(err)
 			}
 		}

@@ -3,9 +3,6 @@
 package transfer
 
 import (
-	"io"
-	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -50,25 +47,6 @@ func TestImportLimits(t *testing.T) {
 	want(backup, []string{"export", "-"}, rig.ExitDone, `"key":"d"`)
 	n.WaitLine(t, "verb=import")
 	n.WaitLine(t, "verb=export")
-}
-
-func TestImportAndExportWithOldNode(t *testing.T) {
-	t.Parallel()
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/cluster" {
-			io.WriteString(w, "{}")
-			return
-		}
-		w.Header().Set("Content-Type", "application/problem+json")
-		w.WriteHeader(http.StatusNotFound)
-		io.WriteString(w, `{"status":404,"code":"invalid_request","detail":"the path does not exist"}`)
-	}))
-	defer node.Close()
-	for _, args := range [][]string{{"export", "-"}, {"import", "jsonl", rig.WriteFile(t, "")}} {
-		if _, stderr, code := rig.Invoke(t, nil, append(args, "--nodes", node.URL)...); code == rig.ExitDone || !strings.Contains(stderr, "upgrade all nodes") {
-			t.Errorf("%s: got exit code %d and %s", args[0], code, stderr)
-		}
-	}
 }
 
 // TestImportPrintsStoredBytesSafely looks for what a terminal would interpret in samples, failures, and an export.

@@ -16,16 +16,13 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// startCluster starts a node for each binary.
-func startCluster(t *testing.T, binaries ...string) *nodes.Cluster {
+// startCluster starts one node.
+func startCluster(t *testing.T) *nodes.Cluster {
 	t.Helper()
 	testenv.Processes(t)
-	c, err := nodes.New(nodes.Options{Binary: rig.Binary, Dir: t.TempDir(), Count: len(binaries)})
+	c, err := nodes.New(nodes.Options{Binary: rig.Binary, Dir: t.TempDir(), Count: 1})
 	if err != nil {
 		t.Fatal(err)
-	}
-	for i, n := range c.Nodes {
-		n.Binary = binaries[i]
 	}
 	t.Cleanup(func() { c.Kill() })
 	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
@@ -42,7 +39,7 @@ func startCluster(t *testing.T, binaries ...string) *nodes.Cluster {
 // TestTransferGuards exports guarded keys in each way, and imports them before and after a conversion that has no labels.
 func TestTransferGuards(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, rig.Binary)
+	c := startCluster(t)
 	source := rig.OrdersAt(t, c.URLs()[0], "")
 	source.Finish(rig.Guarded("acme", "paid", "POST /pay", "1"), http.StatusCreated)
 	source.Finish(rig.Guarded("acme", "declined", "POST /pay", "2"), http.StatusPaymentRequired)

@@ -7,27 +7,17 @@ import "strings"
 // repeat it, and TestVersionsAgree compares them.
 const Current = "v1.4.0-dev"
 
-// unnamed lists the releases whose code does not contain their version, by the highest feature level that they support.
-// It lacks 0.1.0, whose nodes report neither a version nor a level.
-var unnamed = map[uint32]struct{ name, commit string }{
-	3: {"v0.2.0", "fafb2f43f766"},
-	8: {"v0.3.0", "8b493518c81c"},
-}
+const (
+	// Oldest is the oldest release whose nodes can be in one cluster with this code.
+	Oldest = "1.3.0"
+	// MinLevel is the feature level of Oldest. A node serves no writes until its cluster has it.
+	MinLevel = 12
+	// Guide explains how to upgrade a release before Oldest.
+	Guide = "docs/upgrade.md#from-an-older-release"
+)
 
-// Name returns the version to show for a node that reports a version and its highest feature level.
-//
-// Releases 0.2.0 and 0.3.0 report whatever their build has recorded: a pseudo-version that ends with the commit,
-// "(devel)", or the argument of scripts/release, which can even equal [Current].
-func Name(reported string, level uint32) string {
-	r, ok := unnamed[level]
-	switch {
-	case !ok, reported == "", reported == r.name:
-		return reported
-	case reported == "(devel)", strings.HasSuffix(reported, "-"+r.commit):
-		return r.name
-	case strings.HasPrefix(reported, "v0.0.0-"): // another commit, or one with changes
-		return reported
-	default:
-		return r.name + " (built as " + reported + ")"
-	}
+// IsTooOld reports whether a node that reports a version and its highest feature level runs a release before [Oldest].
+// The level decides where it can, because a build can have any version.
+func IsTooOld(version string, level uint32) bool {
+	return level < MinLevel || strings.HasPrefix(version, "v1.2.")
 }

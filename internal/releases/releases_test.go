@@ -8,25 +8,21 @@ import (
 	"testing"
 )
 
-func TestName(t *testing.T) {
+func TestIsTooOld(t *testing.T) {
 	for _, tc := range []struct {
-		reported string
-		level    uint32
-		want     string
+		version string
+		level   uint32
+		want    bool
 	}{
-		{"v0.0.0-20261225095538-fafb2f43f766", 3, "v0.2.0"},
-		{"v0.0.0-20261228115826-8b493518c81c", 8, "v0.3.0"},
-		{"(devel)", 3, "v0.2.0"},
-		{"v0.3.0", 8, "v0.3.0"},
-		{"v1.0.0", 8, "v0.3.0 (built as v1.0.0)"},
-		{"v0.0.0-20261228115826-8b493518c81c+dirty", 8, "v0.0.0-20261228115826-8b493518c81c+dirty"},
-		{"v0.0.0-20261228120000-0123456789ab", 8, "v0.0.0-20261228120000-0123456789ab"},
-		{"(devel)", 7, "(devel)"},
-		{"v1.0.0", 10, "v1.0.0"},
-		{"", 8, ""},
+		{"v1.1.0", 11, true},
+		{"v1.2.0", 12, true},
+		{Current, 8, true}, // 0.3.0 reports the version that it was built as.
+		{"v" + Oldest, MinLevel, false},
+		{Current, MinLevel, false},
+		{"v1.20.0", 13, false},
 	} {
-		if got := Name(tc.reported, tc.level); got != tc.want {
-			t.Errorf("Name(%q, %d) = %q, want %q", tc.reported, tc.level, got, tc.want)
+		if got := IsTooOld(tc.version, tc.level); got != tc.want {
+			t.Errorf("IsTooOld(%q, %d) = %t, want %t", tc.version, tc.level, got, tc.want)
 		}
 	}
 }

@@ -30,12 +30,8 @@ type Node interface {
 	WaitForLeaderIndex(ctx context.Context) (onced.Instant, error)
 	// WithRequestTimeout returns a context that ends after the request timeout, or when the node stops.
 	WithRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc)
-
-	// RequireLevel returns a problem unless the cluster has the level that a feature needs. It must be called before a command
-	// that older releases do not know is submitted.
-	RequireLevel(level uint32, feature string) error
-	// AwaitLevel is like RequireLevel, but gives a new cluster a moment.
-	AwaitLevel(ctx context.Context, level uint32, feature string) error
+	// AwaitMinLevel waits until the cluster has the feature level below which it serves no writes. Submit does so by itself.
+	AwaitMinLevel(ctx context.Context) error
 
 	// Ready returns nil if the node can serve all calls, and otherwise the reason why not.
 	Ready() error
@@ -70,8 +66,6 @@ type Config struct {
 }
 
 // Calls has the calls of the key table. It is safe for concurrent use.
-//
-// cluster.Node embeds it, so each of its exported methods and fields is public, and stays in all later releases.
 type Calls struct {
 	ctx      context.Context // ends when the node stops
 	node     Node

@@ -54,9 +54,6 @@ func (k *Calls) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRes
 	if err != nil {
 		return onced.EraseResult{}, err
 	}
-	if err := k.node.AwaitLevel(ctx, fsm.SecretsLevel, "an erasure"); err != nil {
-		return onced.EraseResult{}, err
-	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {

@@ -120,15 +120,9 @@ func (n *directNode) openGap() {
 	n.Fail(tx.Commit(n.table.Applied()+1, 1))
 }
 
-func (n *directNode) RequireLevel(level uint32, feature string) error {
-	if level > n.level {
-		return onced.Problemf(onced.CodeUnavailable, "%s needs level %d", feature, level)
-	}
+// AwaitMinLevel does not wait, so that calls at a lower level can write the rows of old data.
+func (n *directNode) AwaitMinLevel(context.Context) error {
 	return nil
-}
-
-func (n *directNode) AwaitLevel(_ context.Context, level uint32, feature string) error {
-	return n.RequireLevel(level, feature)
 }
 
 func (n *directNode) WaitForLeaderIndex(context.Context) (onced.Instant, error) {

@@ -9,17 +9,9 @@ import (
 
 var _ onced.Guards = (*Calls)(nil)
 
-// awaitGuardLevel returns a problem unless the cluster supports labels and guards, or does so in a moment.
-func (k *Calls) awaitGuardLevel(ctx context.Context) error {
-	return k.node.AwaitLevel(ctx, fsm.GuardLevel, "an operation with labels or a guard")
-}
-
 // Allow implements onced.Guards.
 func (k *Calls) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
 	if err := r.Validate(); err != nil {
-		return onced.Record{}, err
-	}
-	if err := k.awaitGuardLevel(ctx); err != nil {
 		return onced.Record{}, err
 	}
 	if r.Token == 0 {

@@ -68,26 +68,6 @@ func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.
 	if result, ok, err := k.replay(r, row); ok && !k.node.IsReturning(ctx) || err != nil {
 		return result, err
 	}
-	if r.Operation != nil || r.Pays != nil && r.Step != nil {
-		if err := k.awaitNamedLevel(ctx); err != nil {
-			return onced.ReserveResult{}, err
-		}
-	}
-	if r.Pays != nil {
-		if err := k.awaitOrderLevel(ctx); err != nil {
-			return onced.ReserveResult{}, err
-		}
-	}
-	if r.Subject != nil {
-		if err := k.awaitGuardLevel(ctx); err != nil {
-			return onced.ReserveResult{}, err
-		}
-	}
-	if r.Lookup != nil || r.Steps || r.Step != nil {
-		if err := k.awaitLookupLevel(ctx); err != nil {
-			return onced.ReserveResult{}, err
-		}
-	}
 	source := propose.CallerOwner
 	if r.Owner == "" {
 		r.Owner, source = rand.Text()+r.OwnerSuffix, propose.GeneratedOwner

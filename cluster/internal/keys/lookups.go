@@ -23,17 +23,9 @@ const (
 	maxDueLookups = 1000
 )
 
-// awaitLookupLevel returns a problem unless the cluster supports lookups and steps, or does so in a moment.
-func (k *Calls) awaitLookupLevel(ctx context.Context) error {
-	return k.node.AwaitLevel(ctx, fsm.LookupLevel, "an operation with a lookup or with steps")
-}
-
 // Answer implements onced.Lookups.
 func (k *Calls) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
 	if err := r.Validate(); err != nil {
-		return onced.Record{}, err
-	}
-	if err := k.awaitLookupLevel(ctx); err != nil {
 		return onced.Record{}, err
 	}
 	record, err := k.submitForRecord(ctx, r.ID, fsm.AnswerCommand(r))

@@ -21,11 +21,6 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
-	if r.Resume { // An older node would release the key.
-		if err := k.awaitNamedLevel(ctx); err != nil {
-			return onced.Record{}, err
-		}
-	}
 	if r.Token == 0 {
 		found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
 		if err != nil {

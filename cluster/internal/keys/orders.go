@@ -1,17 +1,9 @@
 package keys
 
 import (
-	"context"
-
 	"github.com/onced/onced"
-	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/incident"
 )
-
-// awaitOrderLevel returns a problem unless the cluster supports orders, or does so in a moment.
-func (k *Calls) awaitOrderLevel(ctx context.Context) error {
-	return k.node.AwaitLevel(ctx, fsm.OrderLevel, "an operation with pays")
-}
 
 // awaitsOrder reports whether a refusal of the payment's own key can end with the next question about its order.
 func awaitsOrder(r onced.ReserveRequest, code onced.Code) bool {

@@ -2,7 +2,6 @@ package keys
 
 import (
 	"cmp"
-	"context"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -21,11 +20,6 @@ const (
 	// take the same others with it each time, until all have stopped.
 	suspectCrashes = 2
 )
-
-// awaitNamedLevel returns a problem unless the cluster supports named operations, or does so in a moment.
-func (k *Calls) awaitNamedLevel(ctx context.Context) error {
-	return k.node.AwaitLevel(ctx, fsm.NamedLevel, "a named operation")
-}
 
 // dueResumes is like dueLookups, for named operations.
 type dueResumes struct {

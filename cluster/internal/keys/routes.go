@@ -19,10 +19,14 @@ func (k *Calls) Routes() onced.RouteTable {
 	return routetable.Table{Read: k.readMeta, Submit: k.submitRoutes, Scan: k.scanRows}
 }
 
-// readMeta is a linearizable read of the table's metadata.
+// readMeta is a linearizable read of the table's metadata. It waits for the feature level, because a claim of routes
+// is not checked at a low one.
 func (k *Calls) readMeta(ctx context.Context) (fsm.Meta, error) {
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
+	if err := k.node.AwaitMinLevel(ctx); err != nil {
+		return fsm.Meta{}, Unavailable(fmt.Errorf("reading the routes: %w", err))
+	}
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
 		return fsm.Meta{}, Unavailable(fmt.Errorf("reading the routes: %w", err))
 	}
@@ -30,13 +34,6 @@ func (k *Calls) readMeta(ctx context.Context) (fsm.Meta, error) {
 }
 
 func (k *Calls) submitRoutes(ctx context.Context, c *command.Command) (fsm.Result, error) {
-	level, feature := uint32(fsm.RouteLevel), "a change of routes or gaps"
-	if len(c.GetChangeRoutes().GetStartGap()) > 0 {
-		level, feature = fsm.BypassLevel, "starting a gap"
-	}
-	if err := k.node.RequireLevel(level, feature); err != nil {
-		return fsm.Result{}, err
-	}
 	return k.submit(ctx, c, propose.CallerOwner)
 }
 

@@ -24,29 +24,6 @@ func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impo
 	if err := k.node.CheckIntake(); err != nil && slices.ContainsFunc(r.Items, isUsers) {
 		return nil, err
 	}
-	if err := k.node.RequireLevel(fsm.ImportLevel, "an import"); err != nil {
-		return nil, err
-	}
-	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject != nil || i.Declined || i.Allowed }) {
-		if err := k.awaitGuardLevel(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Erased }) {
-		if err := k.node.AwaitLevel(ctx, fsm.SecretsLevel, "an import of erased items"); err != nil {
-			return nil, err
-		}
-	}
-	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject.HasOrder() }) {
-		if err := k.awaitOrderLevel(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Operation != nil }) || len(r.Routes) > 0 {
-		if err := k.node.AwaitLevel(ctx, fsm.NamedLevel, "an import of steps, named operations, or the settings of routes"); err != nil {
-			return nil, err
-		}
-	}
 	result, err := k.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
 	if err != nil {
 		return nil, err

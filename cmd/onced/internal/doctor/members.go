@@ -124,7 +124,7 @@ func (f *Facts) checkVersions(c *Check) {
 	for _, m := range f.Status.Members {
 		if !m.Down() && !f.HasNode(f.Status.ClusterID, m.ID) {
 			c.add(Warning, fmt.Sprintf("the disk, limits, settings, and outgoing connections of %s were not checked, because it does not report them", m.ID),
-				"upgrade it if it runs an older release; otherwise, add its API to --nodes")
+				"add its API to --nodes")
 		}
 	}
 }

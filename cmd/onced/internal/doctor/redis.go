@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/onced/onced"
@@ -11,16 +10,14 @@ import (
 // checkRedis lists the commands that the Redis ports have refused.
 func (f *Facts) checkRedis(c *Check) {
 	var refused []refusedOnNodes
-	var reporting, silent []string
+	var reporting []string
 	for _, m := range f.Status.Members {
-		switch {
-		case m.Redis != nil:
-			reporting = append(reporting, m.ID)
-			for _, command := range m.Redis.Refused {
-				refused = addRefused(refused, command, m.ID)
-			}
-		case f.hasRedisPort(m.ID):
-			silent = append(silent, m.ID)
+		if m.Redis == nil {
+			continue
+		}
+		reporting = append(reporting, m.ID)
+		for _, command := range m.Redis.Refused {
+			refused = addRefused(refused, command, m.ID)
 		}
 	}
 	var total uint64
@@ -38,14 +35,6 @@ func (f *Facts) checkRedis(c *Check) {
 	} else if len(f.Nodes) > 0 {
 		c.Summary = "no node reports on a Redis port"
 	}
-	if len(silent) > 0 {
-		c.Summary += "; no list from " + series(silent) + " (an earlier release has none, and passes none on)"
-	}
-}
-
-// hasRedisPort also works for earlier releases, which report redis_in_flight only with a port.
-func (f *Facts) hasRedisPort(nodeID string) bool {
-	return slices.ContainsFunc(f.Nodes, func(n onced.NodeDiagnosis) bool { return n.NodeID == nodeID && n.Settings["redis_in_flight"] != "" })
 }
 
 // refusedOnNodes is the sum of a refused command over the nodes.

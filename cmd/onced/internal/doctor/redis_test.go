@@ -7,16 +7,15 @@ import (
 	"github.com/onced/onced"
 )
 
-// TestRefusedCommands examines a cluster in which n1 runs an earlier release, and so passes on no lists.
+// TestRefusedCommands examines a cluster in which n1 has no Redis port.
 func TestRefusedCommands(t *testing.T) {
 	f := healthy()
-	f.Nodes[0].Settings["redis_in_flight"] = "not set"
 	examine := func() (c Check) {
 		c.Level = Skipped
 		f.checkRedis(&c)
 		return c
 	}
-	if c := examine(); c.Level != Skipped || !strings.Contains(c.Summary, "no list from n1") {
+	if c := examine(); c.Level != Skipped || !strings.Contains(c.Summary, "no node reports") {
 		t.Errorf("without lists: %+v", c)
 	}
 	for i, id := range []string{"n2", "n3"} {
@@ -25,7 +24,7 @@ func TestRefusedCommands(t *testing.T) {
 		f.AddFindings([]onced.ClusterStatus{{ClusterID: "a", NodeID: id, Members: []onced.Member{{ID: id, MemberInfo: info}}}})
 	}
 	const want = "n2 and n3 refused RPUSH of the tenant shop 4 times, last at 1970-01-01T00:00:02Z: unsupported command"
-	if c := examine(); c.Level != Warning || len(c.Findings) != 1 || c.Findings[0].Problem != want || !strings.Contains(c.Summary, "no list from n1") {
+	if c := examine(); c.Level != Warning || len(c.Findings) != 1 || c.Findings[0].Problem != want {
 		t.Errorf("got %+v", c)
 	}
 }

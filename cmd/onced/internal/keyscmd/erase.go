@@ -329,9 +329,6 @@ func erasePages(ctx context.Context, a *cli.App, k cli.KeyClient, r onced.EraseR
 			page, err = k.Erase(ctx, r)
 			return err
 		})
-		if err != nil && strings.Contains(err.Error(), `"/v1/erase" does not exist`) {
-			err = errors.New("the node is too old to erase; upgrade all nodes")
-		}
 		if err != nil {
 			return total, err
 		}

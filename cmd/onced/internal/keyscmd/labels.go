@@ -51,9 +51,6 @@ func listReadable(ctx context.Context, k cli.KeyClient, r *onced.ListRequest) (o
 		r.AllTenants = false
 		page, err = k.Client.List(ctx, *r)
 	}
-	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), "is unknown; allowed") {
-		err = errors.New("the node is too old to find keys by label or account; upgrade all nodes")
-	}
 	return page, err
 }
 

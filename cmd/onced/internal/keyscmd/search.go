@@ -73,9 +73,6 @@ func (s *keySearch) run(ctx context.Context) error {
 			s.hashedScope = hashedScope
 		}
 	}
-	if cli.HasStatus(err, http.StatusNotFound) {
-		err = errors.New("the node is too old to search; upgrade it, or use onced keys list")
-	}
 	if err != nil {
 		return errors.Join(s.invalid, fmt.Errorf("a record may have this ID under another key or scope, but the search for it failed: %w", err))
 	}

@@ -43,7 +43,7 @@ type address struct {
 	names   []string // the nodes of the gateway's cluster that have responded
 	members int      // the largest number that they have reported
 	foreign string   // describes a node of another cluster that has responded
-	unnamed bool     // something has responded without its name, such as a node of an earlier release
+	unnamed bool     // something has responded without its name, such as a proxy that removes headers
 	invalid error    // why its certificate was rejected
 
 	// These fields outlast the time in which the address does not respond.

@@ -9,9 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -85,7 +83,7 @@ func (c *Export) write(a *cli.App, to io.Writer) (keys int, err error) {
 	if keys, err = c.writeFrom(a, nodes, to); err != nil {
 		return 0, err
 	}
-	if l, err := nodes.ListRoutes(a.Ctx); err == nil && l.Gap.Cause != "" { // Older nodes have no gaps.
+	if l, err := nodes.ListRoutes(a.Ctx); err == nil && l.Gap.Cause != "" {
 		fmt.Fprintln(a.Stderr, "warning: this cluster has a gap, which an export keeps only for the routes of gateways; "+
 			"in another cluster, middleware does not look up the missing keys, so import them first: see docs/changes.md#import-the-missing-keys")
 	}
@@ -106,7 +104,7 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 	used := map[string]bool{} // the routes of the records
 	for more := true; more; more = page.NextCursor != "" {
 		if page, err = source.Export(a.Ctx, page.NextCursor); err != nil {
-			return 0, explainOldNode(err)
+			return 0, err
 		}
 		var lines []byte
 		for _, item := range page.Items {
@@ -140,32 +138,6 @@ func (c *Export) appendLine(lines []byte, item *onced.Item, routes []onced.Route
 		line = []byte(escapeInvisible(string(line)))
 	}
 	return append(append(lines, line...), '\n')
-}
-
-var unknownSubject = regexp.MustCompile(`\b(labels|once_per|one_at_a_time|declined|allowed)" is unknown`)
-
-var unknownErasure = regexp.MustCompile(`\b(erased|erased_labels|value_erased)" is unknown`)
-
-var unknownOrder = regexp.MustCompile(`\b(pays|order_status)" is unknown`)
-
-// explainOldNode replaces the error of a node that does not have the endpoints for imports and exports, or labels.
-func explainOldNode(err error) error {
-	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), `operation" is unknown`) {
-		return errors.New("entries are operations with steps or a name, which need feature level 10, but the node runs an earlier release; upgrade all nodes")
-	}
-	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownOrder.MatchString(err.Error()) {
-		return errors.New("entries have pays, which needs feature level 9, but the node runs an earlier release; upgrade all nodes")
-	}
-	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownErasure.MatchString(err.Error()) {
-		return errors.New("entries are erased, which needs feature level 8, but the node runs an earlier release; upgrade all nodes")
-	}
-	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownSubject.MatchString(err.Error()) {
-		return errors.New("entries have labels or guards, which need feature level 7, but the node runs an earlier release; upgrade all nodes")
-	}
-	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), "does not exist") {
-		return errors.New("the node runs a release without imports and exports; upgrade all nodes, starting with onced upgrade check")
-	}
-	return err
 }
 
 // transferClient returns a client that repeats its calls during an election, and the ID of the cluster. It fails

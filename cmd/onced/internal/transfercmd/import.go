@@ -268,7 +268,6 @@ func (c *importFlags) run(a *cli.App, source importer.Source, errEmpty error, op
 		}
 	}
 	samples, err := c.runWithProgress(a, job)
-	err = explainOldNode(err)
 	if err != nil && a.Ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}
@@ -323,7 +322,7 @@ func warnOfOtherKeys(w io.Writer, source *importer.Redis, read int) {
 // prepare verifies that the cluster accepts imports, and loads or creates the file of the state.
 func (c *importFlags) prepare(a *cli.App, job *importer.Import) error {
 	if _, err := job.Cluster.Import(a.Ctx, onced.ImportRequest{}); err != nil {
-		return explainOldNode(err)
+		return err
 	}
 	if c.Resume {
 		if err := job.State.Load(); err != nil {

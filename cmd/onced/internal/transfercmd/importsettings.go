@@ -27,11 +27,7 @@ func (c *importFlags) importSettings(a *cli.App, routes []onced.RouteState) erro
 		}
 	}
 	const effect = "the settings of the routes were not imported, so the cluster does not refuse a gateway that would miss the imported keys"
-	switch {
-	case err != nil && (strings.Contains(err.Error(), `routes" is unknown`) || strings.Contains(err.Error(), "feature level")):
-		fmt.Fprintf(a.Stderr, "warning: %s; upgrade all nodes, and repeat the command\n", effect)
-		return nil
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("%s: %s", effect, cli.ErrorLine(err))
 	}
 	for _, r := range routes {
