@@ -43,7 +43,7 @@ type cluster struct {
 
 func (s *site) installCluster() *cluster {
 	if old := os.Getenv("ONCED_OLD_BINARY"); old != "" {
-		s.host.run("cd ../1.2.0; dpkg-deb --raw-extract *.deb ../old; install %q ../old/usr/bin/onced; dpkg-deb -Znone --build ../old *.deb", old)
+		s.host.run("cd ../1.1.0; dpkg-deb --raw-extract *.deb ../old; install %q ../old/usr/bin/onced; dpkg-deb -Znone --build ../old *.deb", old)
 	}
 	c := &cluster{s, []machine{s.boot("n1"), s.boot("n2"), s.boot("n3")}, []machine{s.boot("app1"), s.boot("app2")}}
 	for _, m := range slices.Concat(c.nodes, c.gateways) {

@@ -225,7 +225,7 @@ func TestPlainIDWithTokens(t *testing.T) {
 	rig.WantFields(t, got, "key -1\ntenant acme")
 }
 
-// TestFailedSearch uses a node that does not know the search, like one of an earlier release.
+// TestFailedSearch uses a proxy that does not pass the search.
 func TestFailedSearch(t *testing.T) {
 	t.Parallel()
 	node, err := url.Parse(rig.StartNode(t, nil).API)
@@ -238,5 +238,5 @@ func TestFailedSearch(t *testing.T) {
 	old := httptest.NewServer(mux)
 	defer old.Close()
 	_, stderr := (&webhooks{t: t, api: old.URL}).keys(rig.ExitFailed, "get", "evt_1")
-	rig.WantText(t, stderr, "onced: a record may have this ID under another key or scope, but the search for it failed: the node is too old")
+	rig.WantText(t, stderr, "onced: a record may have this ID under another key or scope, but the search for it failed")
 }

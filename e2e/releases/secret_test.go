@@ -68,12 +68,17 @@ func upgradeSecret(t *testing.T, old string) {
 			}
 			orderAndRetryAll()
 			write(t, config, upgradeSettings(settings))
-			for _, secretFile := range []string{marked, plain} {
-				for i := range running {
-					running[i].Kill()
-					launch(i, current(t).onced, secretFile)
-					orderAndRetryAll()
-				}
+			for i := range running {
+				running[i].Kill()
+			}
+			for i := range running {
+				launch(i, current(t).onced, marked)
+			}
+			orderAndRetryAll()
+			for i := range running {
+				running[i].Kill()
+				launch(i, current(t).onced, plain)
+				orderAndRetryAll()
 			}
 			keys := filepath.Join(dir, "keys.csv")
 			write(t, keys, fmt.Sprintf("key,account,status,response\no%d,Bearer a,201,done\n", orders))
