@@ -6,8 +6,8 @@ import (
 	"regexp"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 var _ onced.Lookups = (*Client)(nil)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/pending"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 // This file runs one attempt of a named operation, and decides how it ends.

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 var declinedMark = onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}

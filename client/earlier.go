@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // earlierFingerprint returns the default fingerprint of the first release, which did not cover a form that an outer

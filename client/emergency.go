@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/timelimit"
-	"github.com/onced/onced/protect"
 )
 
 // checkOrder returns the status of a request's order in the mode Emergency, or the refusal of the request. It returns

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/testenv"
 )
 

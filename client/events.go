@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // holder is the ResponseWriter of a protected handler. It holds the response back until it is stored. An event stream

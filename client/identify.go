@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/frozen"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 var digester = func() *fingerprint.Digester {

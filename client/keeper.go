@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 // Reserve implements onced.Keeper. If the call fails and the Client generated the owner, the Client cancels

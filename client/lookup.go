@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/timelimit"
-	"github.com/onced/onced/protect"
 )
 
 // ErrNotFound is the error with which a lookup says that the operation has not happened. The operation then runs again,

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Middleware makes the operations of an HTTP handler happen once. It panics if options.Account is nil, if

@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/pending"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file registers and calls named operations (spec §3.20). resume.go takes them over in the background, attempt.go runs

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file makes an error speak only for its own operation. ErrNotExecuted or the advice of an inner call says nothing

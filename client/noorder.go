@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // replayWithoutOrder responds to a request without a valid order, which its first attempt may have removed from the session.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/reports"
-	"github.com/onced/onced/protect"
 )
 
 const (

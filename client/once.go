@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/derived"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // ErrNotExecuted is the error with which the function of Once or Step says that nothing happened, so that it can run

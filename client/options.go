@@ -9,7 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/methods"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Outcome is how an operation ended.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 // Pays says which order a request pays. Before each attempt, with any key, the middleware takes the order exclusively, and

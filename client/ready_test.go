@@ -12,8 +12,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/testenv"
 )
 

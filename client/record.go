@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // ErrLost is the cause of a handler's context that is canceled because the reservation is lost.

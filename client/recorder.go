@@ -11,7 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // recorder keeps the response of a handler in memory.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 // WriteRefusal responds to a request if err is the refusal of a guard, and reports whether it is. The response is the one

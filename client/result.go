@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // The results of Once and Step are stored as plain JSON, like those of the Node.js and Python clients. These add a header

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // task is a function that runs once: a call of Once or of Step, or an attempt of a named operation.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // UnknownOutcome describes an operation that may have happened. It is the argument of OnUnknown.

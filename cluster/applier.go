@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/clock"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/legacy"

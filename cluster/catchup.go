@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/catchup"
+	"github.com/onced/onced/cluster/internal/catchup"
 )
 
 // pathKeepLog takes catchup.Needs in JSON.

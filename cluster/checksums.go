@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/replicas"
 )

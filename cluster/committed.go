@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/lineage"
+	"github.com/onced/onced/cluster/internal/lineage"
 	"github.com/onced/onced/store"
 )
 

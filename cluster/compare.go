@@ -13,8 +13,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )

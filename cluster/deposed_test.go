@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/cluster/catchup"
+	"github.com/onced/onced/cluster/internal/catchup"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/lab/memnet"
 )

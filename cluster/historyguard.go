@@ -14,10 +14,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/catchup"
-	"github.com/onced/onced/cluster/lineage"
+	"github.com/onced/onced/cluster/internal/catchup"
+	"github.com/onced/onced/cluster/internal/lineage"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/internal/replicas"
 )
 

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/clock"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm/command"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced/cluster/clock"
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/clock"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm/command"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
 )
 

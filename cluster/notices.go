@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/internal/notices"
 )
 

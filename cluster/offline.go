@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
-	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/clock"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/crypt"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/catchup"
+	"github.com/onced/onced/cluster/internal/catchup"
 )
 
 // fullTransport is a transport with the optional methods that Raft looks for.

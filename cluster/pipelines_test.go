@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/catchup"
+	"github.com/onced/onced/cluster/internal/catchup"
 	"github.com/onced/onced/cluster/peer"
 )
 

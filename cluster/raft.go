@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 )
 
 const removalInterval = time.Second

@@ -13,9 +13,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/overlap"
+	"github.com/onced/onced/cluster/internal/propose"
+	"github.com/onced/onced/cluster/internal/slowdisk"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
-	"github.com/onced/onced/cluster/slowdisk"
 )
 
 // pathDisk takes a diskQuestion and returns a slowdisk.Report, both in JSON.

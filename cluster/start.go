@@ -10,10 +10,10 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
-	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/clock"
 	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/store"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 var importOne = onced.ImportRequest{Items: []onced.Item{

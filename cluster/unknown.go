@@ -11,7 +11,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/pace"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/store"
 )
 

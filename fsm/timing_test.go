@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // TestTimingAgreesWithProtect compares the table's rules with those of package protect. They exist twice, because old logs

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file has the responses for senders of events (contract.Contract.Acknowledges). A sender reads only the status: it

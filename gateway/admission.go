@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/gateway/internal/breaker"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // routeLimits is what a route knows of its requests to the upstream. It outlives a reload.

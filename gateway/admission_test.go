@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/lab/testenv"
 )
 

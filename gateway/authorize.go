@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/authorize"
+	"github.com/onced/onced/gateway/internal/authorize"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/authorize"
+	"github.com/onced/onced/gateway/internal/authorize"
 )
 
 // authorizeFailures is how many calls to an endpoint must fail in a row before that is a finding. A single one can be due to its caller.

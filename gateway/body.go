@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // bodyMemory counts the bytes of bodies in memory, in total and for each tenant.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/breaker"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/reportname"
-	"github.com/onced/onced/protect"
 )
 
 // This file connects requests to package breaker.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/services"
-	"github.com/onced/onced/protect"
 )
 
 // claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).

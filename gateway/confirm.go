@@ -9,8 +9,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
-	"github.com/onced/onced/protect"
 )
 
 // This file checks a 401 or a 429 with the route's lookup. A service can pass on either status from its provider after the

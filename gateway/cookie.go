@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // With account: cookie:NAME, a new value of the cookie is a new account, in which a resubmitted form would run again. Some

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/coding"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // earlierFingerprints returns the fingerprints that the first release can have computed for a request. See

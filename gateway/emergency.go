@@ -6,8 +6,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/timelimit"
-	"github.com/onced/onced/protect"
 )
 
 // mayPay reports whether a payment on a route with mode: emergency may run. Otherwise, it has responded. It needs no cluster,

@@ -7,8 +7,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
-	"github.com/onced/onced/protect"
 )
 
 // This file handles reservations that the cluster grants during a gap, in which it may lack the records of operations

@@ -15,9 +15,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/lab/testenv"
-	"github.com/onced/onced/protect"
 )
 
 // quietTime is long enough for every gap of a gapTest to become quiet.

@@ -18,16 +18,16 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/authorize"
-	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/authorize"
+	"github.com/onced/onced/gateway/internal/blob"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tracehook"
-	"github.com/onced/onced/protect"
 )
 
 // The configuration is defined in package routes.

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/outbound"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file decides what the response to a gRPC call says about its operation (docs/forms.md#grpc-outcomes).

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
-	"github.com/onced/onced/gateway/grpcwire"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/gateway/internal/grpcwire"
+	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file reads the request of a protected gRPC call, and prepares it for the upstream (docs/forms.md#grpc).

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/outbound"
 )
 

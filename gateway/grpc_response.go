@@ -8,10 +8,10 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file receives and replays the response to a protected gRPC call (docs/forms.md#grpc).

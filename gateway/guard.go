@@ -5,7 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // followGuard handles a redirect that asks the client to repeat a request with once_per or pays at another URL. Nothing has

@@ -7,14 +7,14 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/keyless"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/errorpage"
+	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/intake"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // errUnprotected means that the key is optional, and the body has none.

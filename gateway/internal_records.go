@@ -7,7 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/notes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // The gateway stores internal records in the table, where all gateways can read them. They belong to the

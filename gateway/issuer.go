@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/issuers"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/gateway/internal/issuers"
+	"github.com/onced/onced/internal/protect"
 )
 
 // With account: jwt:CLAIM, the tenant depends on the issuer, and a retry can have another one. So before an operation runs,

@@ -9,7 +9,7 @@ import (
 	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file connects requests to package lookup. It contains what needs the reservation or the client.

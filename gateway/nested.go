@@ -3,7 +3,7 @@ package gateway
 import (
 	"net/http"
 
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // noteInnerRefusal logs a response with which a middleware in the service refuses a key or a guard that is in use. If that is

@@ -12,8 +12,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/reports"
-	"github.com/onced/onced/protect"
 )
 
 // observation is a request of a route with mode: observe. The handler forwards it like an unprotected request, and copies

@@ -17,8 +17,8 @@ import (
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tracehook"
-	"github.com/onced/onced/protect"
 )
 
 // operation is a protected request. It belongs to the goroutine of its handler. If the client receives 202,

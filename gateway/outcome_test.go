@@ -16,8 +16,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/lab/testenv"
-	"github.com/onced/onced/protect"
 )
 
 // TestStatusOutcomes verifies what each status means for the key (docs/gateway.md#outcomes).

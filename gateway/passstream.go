@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 )
 
 // shutdownGrace is how long an unprotected stream may continue during a shutdown. A unary gRPC call looks like a stream

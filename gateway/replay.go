@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/blob"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 )

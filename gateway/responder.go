@@ -10,7 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/internal/errorpage"

@@ -20,7 +20,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // run sends a reserved operation to the upstream once, records how it ended, and responds to the client.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/textfile"
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/saved"
 )
 
 const plainSecret = "5c1f0b6e9d3a4782b1e6c09f7a2d8354\n"

@@ -3,7 +3,7 @@ package gateway
 import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file reports what nobody else would notice: a replay and an unprotected request look like a success, and the senders

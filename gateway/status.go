@@ -12,9 +12,9 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/explain"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/units"
-	"github.com/onced/onced/protect"
 )
 
 // statusPath is where clients fetch the status of operations that they started with Prefer: respond-async.

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onced/onced/gateway/blob"
+	"github.com/onced/onced/gateway/internal/blob"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // stream forwards a response as it arrives, because it is an event stream or too large for a record. The

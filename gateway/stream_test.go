@@ -22,7 +22,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/blob"
+	"github.com/onced/onced/gateway/internal/blob"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/lab/testenv"
 )

@@ -11,9 +11,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
-	"github.com/onced/onced/metrics"
 )
 
 // Defaults of Config.

@@ -17,8 +17,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/reports"
-	"github.com/onced/onced/metrics"
 )
 
 const at onced.Instant = 1_700_000_000_000 // 2023-11-14T22:13:20Z

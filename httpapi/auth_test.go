@@ -11,8 +11,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/metrics"
 )
 
 // keyring is a tokens file with its tokens.

@@ -19,8 +19,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/lab/testenv"
-	"github.com/onced/onced/metrics"
 )
 
 // results returns the results in the response to a batch.

@@ -10,9 +10,9 @@ import (
 	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/plainid"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 func (c *call) reserve() error {

@@ -19,9 +19,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/testenv"
-	"github.com/onced/onced/metrics"
 )
 
 // described is an operation in the OpenAPI description.

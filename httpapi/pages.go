@@ -11,8 +11,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/explain"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/metrics"
 )
 
 // NewStatusHandler returns a handler for a process that is not a node, such as a standalone gateway. It

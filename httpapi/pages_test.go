@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/metrics"
+	"github.com/onced/onced/internal/metrics"
 )
 
 // TestStatusHandler verifies that a process without a node serves its status, but no calls.

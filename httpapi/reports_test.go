@@ -7,9 +7,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/metrics"
 )
 
 func TestReport(t *testing.T) {

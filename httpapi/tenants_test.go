@@ -11,8 +11,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/protect"
 )
 
 // textLogger returns a logger that writes to w.

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/metrics"
+	"github.com/onced/onced/internal/metrics"
 )
 
 // undecided is a table whose writes have an unknown outcome.

@@ -14,8 +14,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/pause"
-	"github.com/onced/onced/metrics"
 )
 
 const (

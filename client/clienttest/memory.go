@@ -13,7 +13,7 @@ import (
 	"github.com/onced/onced/client/internal/manual"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/derived"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // defaultTenant is the tenant of calls that name none.

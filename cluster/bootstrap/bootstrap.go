@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/onced/onced/cluster/internal/seat"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/cluster/seat"
 	"github.com/onced/onced/store"
 )
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/backup"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/crypt"

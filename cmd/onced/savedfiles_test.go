@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/saved"
 )
 
 const savedJSON = "{\n  \"id\": \"ch_1\",\n  \"name\": \"Zoë 😀\"\n}"

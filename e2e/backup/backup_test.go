@@ -13,8 +13,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/s3/s3test"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/s3test"
 )
 
 // TestScheduledBackup restores a backup that the second leader has made, and compares all records.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/testenv"
 )
 

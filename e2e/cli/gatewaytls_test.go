@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 )
 
 // issue writes a certificate from a new authority, and returns a pool with the authority.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/certificate/certtest"
-	"github.com/onced/onced/internal/textfile/saved"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/lab/certtest"
+	"github.com/onced/onced/lab/saved"
 )
 
 // TestValuesAsPeopleTypeThem sets the same values in flags, the environment, the file, and the API.

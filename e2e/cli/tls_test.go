@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/testenv"
 )
 

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/lab/testenv"
 )
 

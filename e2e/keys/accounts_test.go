@@ -14,9 +14,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/nodes"
-	"github.com/onced/onced/protect"
 )
 
 // lookAlikes are pairs of accounts whose tenants differ only in their hashes.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 )
 
 // TestEventStream checks what a node reports about itself, and that an open stream does not delay its shutdown.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // TestThousandUnknownKeys finds and settles a thousand unknown keys of 100 tenants in three commands. Before the

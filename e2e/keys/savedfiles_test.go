@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/saved"
 )
 
 const savedJSON = "{\n  \"id\": \"ch_1\",\n  \"name\": \"Zoë 😀\"\n}"

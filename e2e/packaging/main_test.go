@@ -168,7 +168,7 @@ func copyFile(to, from string) error {
 // standard library again.
 var releaseTool = shared(func() (string, error) {
 	path := filepath.Join(scratch, "release")
-	_, err := shell{dir: root}.try(`go build -C release -o "$1" .`, path)
+	_, err := shell{dir: root}.try(`go build -C scripts/releaser -o "$1" .`, path)
 	return path, err
 })
 

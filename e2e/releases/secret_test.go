@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/textfile/saved"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/saved"
 	"github.com/onced/onced/lab/testenv"
 )
 

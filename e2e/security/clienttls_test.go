@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/nodes"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // The headers that mark the gateway's responses.

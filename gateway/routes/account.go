@@ -13,7 +13,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/authorize"
+	"github.com/onced/onced/gateway/internal/authorize"
 	"github.com/onced/onced/gateway/upstream"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/gateway/authorize"
+	"github.com/onced/onced/gateway/internal/authorize"
 	"github.com/onced/onced/internal/frozen"
 )
 

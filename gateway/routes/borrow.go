@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // PolicyOf returns the protected route with the match under which a gateway has created a record, or nil. That gateway can

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // comparison is the compiled fingerprint option, apart from Policy.Digester.

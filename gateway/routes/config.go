@@ -3,7 +3,7 @@ package routes
 import (
 	"time"
 
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/s3"
 )
 

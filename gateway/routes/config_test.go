@@ -12,8 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/certificate/certtest"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/lab/certtest"
 )
 
 // decode reads a configuration file like the command.

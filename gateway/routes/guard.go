@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file compiles the options labels, once_per, and one_at_a_time (docs/guards.md).

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file refuses configurations in which a request could escape a guard through another account or another route.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/frozen"
 )
 

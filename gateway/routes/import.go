@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file determines where the gateway will look for a key that another system has stored. If that is not certain,

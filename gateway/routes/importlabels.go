@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file finds the labels of a request of which another system has stored only a part.

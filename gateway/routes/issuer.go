@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/gateway/issuers"
+	"github.com/onced/onced/gateway/internal/issuers"
 )
 
 // The issuers are not part of a route's identity (identity.go), because no change of them hides a key: the gateway looks

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // KeySource describes where the key of a request is: in one of its parts (see fingerprint.Part), or in several of them

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file finds the route of a write that has a key header, but matches no route as it is written (spec §4.2).

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file finds the key in a request.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file finds the values of labels in a request. If the service could read another value than the gateway, a guard

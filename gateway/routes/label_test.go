@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // subjectOf returns the subject of a request. Each of headers is NAME: VALUE.

@@ -7,8 +7,8 @@ import (
 	"io"
 	"strconv"
 
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 var (

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // Match is the result of finding the route for a request.

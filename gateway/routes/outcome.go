@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // statusSet contains status codes, such as 201, and classes, such as 2 for 2xx.

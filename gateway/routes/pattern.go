@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // pattern is a parsed match option.

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file compiles the option pays (docs/routes.md#payments), and finds the order of a request.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 const validPays = "order: path:id, lookup: 'GET /o/{id}'"

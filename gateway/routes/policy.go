@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
-	"github.com/onced/onced/gateway/authorize"
 	"github.com/onced/onced/gateway/contract"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/gateway/internal/authorize"
+	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/protect"
 )
 
 const (

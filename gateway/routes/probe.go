@@ -21,8 +21,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/frozen"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
-	"github.com/onced/onced/protect"
 )
 
 // setProbe compiles the lookup option. It also validates a lookup that is not used.

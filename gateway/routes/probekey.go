@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // A service knows an operation either by the Idempotency-Key that it received, or by the parts of the request that the key

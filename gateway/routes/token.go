@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/issuers"
+	"github.com/onced/onced/gateway/internal/issuers"
 	"github.com/onced/onced/internal/notes"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 )
 
 // signer signs tokens with a new key.

@@ -11,7 +11,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/jwks"
+	"github.com/onced/onced/gateway/internal/jwks"
 	"github.com/onced/onced/internal/textfile"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/saved"
 )
 
 func TestSavedKeyFiles(t *testing.T) {

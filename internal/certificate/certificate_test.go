@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/certificate/certtest"
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/certtest"
+	"github.com/onced/onced/lab/saved"
 )
 
 // handshake connects to a server that uses p, and returns the common name of its certificate.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/certtest"
 )
 
 func TestDialerFollowsNewAuthority(t *testing.T) {

@@ -68,7 +68,7 @@ func TestCompleteLogs(t *testing.T) {
 // TestEssentialMessagesExist fails if such a message is reworded, after which it would be left out.
 func TestEssentialMessagesExist(t *testing.T) {
 	var source []byte
-	for _, dir := range []string{"cluster", "gateway", "gateway/internal/*", "protect"} {
+	for _, dir := range []string{"cluster", "gateway", "gateway/internal/*", "internal/protect"} {
 		files, _ := filepath.Glob("../../" + dir + "/*.go")
 		for _, file := range files {
 			text, err := os.ReadFile(file)

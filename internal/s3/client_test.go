@@ -12,7 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/internal/s3"
-	"github.com/onced/onced/internal/s3/s3test"
+	"github.com/onced/onced/lab/s3test"
 )
 
 func must(t *testing.T, err error) {

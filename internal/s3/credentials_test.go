@@ -14,8 +14,8 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/onced/onced/internal/s3"
-	"github.com/onced/onced/internal/s3/s3test"
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/s3test"
+	"github.com/onced/onced/lab/saved"
 )
 
 func withFile(path string) s3.Config {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/saved"
 )
 
 func TestNewToken(t *testing.T) {

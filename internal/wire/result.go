@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // recordBody is a record (spec §5.2).

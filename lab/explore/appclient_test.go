@@ -3,7 +3,7 @@ package explore
 import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file is the client. Package protect decides the next call for each record. The rules that it adds for questions

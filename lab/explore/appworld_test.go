@@ -3,7 +3,7 @@ package explore
 import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Service is a scenario in which a service uses a client. Its operation has either a lookup or steps.

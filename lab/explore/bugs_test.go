@@ -36,15 +36,15 @@ var bugs = []bug{{
 	scenario: "retry", broken: attemptSeen,
 }, {
 	name: "a lookup counts as soon as the gateway has given up on the attempt",
-	file: "protect/timing.go", old: "return rec.ReportedUnknownAt.Add(withClockError(w.After))", new: "return rec.ReportedUnknownAt",
+	file: "internal/protect/timing.go", old: "return rec.ReportedUnknownAt.Add(withClockError(w.After))", new: "return rec.ReportedUnknownAt",
 	scenario: "lookup", broken: twoCharges,
 }, {
 	name: "a lookup counts before the attempt of a crashed gateway has ended",
-	file: "protect/timing.go", old: "+ withClockError(min(rec.Lease, SendWithin)+w.Timeout+w.After)", new: "",
+	file: "internal/protect/timing.go", old: "+ withClockError(min(rec.Lease, SendWithin)+w.Timeout+w.After)", new: "",
 	scenario: "lookup", broken: twoCharges,
 }, {
 	name: "a lookup does not allow for the error of the cluster's clock",
-	file: "protect/timing.go", old: "return d + d/100 + 100*time.Millisecond", new: "return d",
+	file: "internal/protect/timing.go", old: "return d + d/100 + 100*time.Millisecond", new: "return d",
 	scenario: "lookup", broken: twoCharges,
 }, {
 	name: "a late reserve takes a key whose retention has ended",
@@ -52,11 +52,11 @@ var bugs = []bug{{
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "an operation that has happened runs again because its reservation was lost",
-	file: "protect/state.go", old: "		case happened:\n			s.Step = Complete", new: "		case happened:\n			s.Step = Run",
+	file: "internal/protect/state.go", old: "		case happened:\n			s.Step = Complete", new: "		case happened:\n			s.Step = Run",
 	scenario: "hold", broken: "sends the same request to the service twice",
 }, {
 	name: "every error means that the reservation is lost",
-	file: "protect/state.go", old: "return code == onced.CodeStaleToken ||", new: "return code != \"\" ||",
+	file: "internal/protect/state.go", old: "return code == onced.CodeStaleToken ||", new: "return code != \"\" ||",
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "a completion needs no token",
@@ -72,11 +72,11 @@ var bugs = []bug{{
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "an unknown outcome is treated as not executed",
-	file: "protect/state.go", old: "Unknown: Report,", new: "Unknown: Release,",
+	file: "internal/protect/state.go", old: "Unknown: Report,", new: "Unknown: Release,",
 	scenario: "hold", broken: twoCharges,
 }, {
 	name: "an operation starts although its lease has expired",
-	file: "protect/state.go", old: `case e.Code != "" || e.Expired:`, new: `case e.Code != "":`,
+	file: "internal/protect/state.go", old: `case e.Code != "" || e.Expired:`, new: `case e.Code != "":`,
 	scenario: "short lease", broken: twoCharges,
 }, {
 	name: "an operator settles another attempt than the one that was checked",
@@ -84,12 +84,12 @@ var bugs = []bug{{
 	scenario: "lookup", broken: twoCharges,
 }, {
 	name: "a background lookup releases the key although another attempt has taken over",
-	file: "protect/record.go", old: "return k.Release(ctx, onced.ReleaseRequest{ID: id, Token: token})",
+	file: "internal/protect/record.go", old: "return k.Release(ctx, onced.ReleaseRequest{ID: id, Token: token})",
 	new:      "rec, _ := k.Get(ctx, onced.GetRequest{ID: id})\n		return k.Release(ctx, onced.ReleaseRequest{ID: id, Token: rec.Token})",
 	scenario: "lookup", broken: twoCharges,
 }, {
 	name: "a lookup counts before the gap is quiet",
-	file: "protect/state.go", old: "e.Outcome == NotExecuted && !e.Early", new: "e.Outcome == NotExecuted",
+	file: "internal/protect/state.go", old: "e.Outcome == NotExecuted && !e.Early", new: "e.Outcome == NotExecuted",
 	scenario: "restore", broken: twoCharges,
 }, {
 	name: "a takeover during a gap is not marked",
@@ -101,7 +101,7 @@ var bugs = []bug{{
 	scenario: "change", broken: twoCharges,
 }, {
 	name: "a shared lookup settles an attempt that has not asked the service",
-	file: "protect/gap.go", old: "return !shared || rec.GapQuietAt == 0", new: "return !shared || rec.ReportedUnknownAt == 0",
+	file: "internal/protect/gap.go", old: "return !shared || rec.GapQuietAt == 0", new: "return !shared || rec.ReportedUnknownAt == 0",
 	scenario: "shared lookup", broken: "belongs to another account",
 }, {
 	name: "the answer of a slow lookup counts, although its question came too early",

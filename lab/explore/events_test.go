@@ -3,7 +3,7 @@ package explore
 import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // event is something that happens, including everything that immediately follows from it.

@@ -4,7 +4,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // gap is what a world knows about its gap. It is the zero value in a scenario without one.

@@ -6,7 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // orderEncoder computes the identity of an orderWorld, as appEncoder does for an appWorld.

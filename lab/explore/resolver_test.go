@@ -5,7 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // resolver is a gateway that looks up an unknown operation in the background. Other events can happen between its steps.

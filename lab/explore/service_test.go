@@ -1,6 +1,6 @@
 package explore
 
-import "github.com/onced/onced/protect"
+import "github.com/onced/onced/internal/protect"
 
 // run sends the request to the service.
 func (s *sim) run(i int) {

@@ -2,7 +2,7 @@ package explore
 
 import (
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Scenario contains the configuration of the route and the faults that may happen. All times are in

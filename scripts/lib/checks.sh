@@ -7,7 +7,7 @@ readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
 readonly govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 # The packages that CI tests with the race detector.
-readonly core=(./store ./cluster/... ./fsm/... . ./protect ./gateway ./client ./httpapi ./redisapi)
+readonly core=(./store ./cluster/... ./fsm/... . ./internal/protect ./gateway ./client ./httpapi ./redisapi)
 
 check_format() {
 	local file list files=() unformatted
@@ -156,7 +156,7 @@ check_bench() {
 }
 
 check_release() {
-	(cd release && go vet . && go_test .) || return
+	(cd scripts/releaser && go vet . && go_test .) || return
 	need_docker
 	need_java
 	need_debian jq python3-wheel rpm skopeo

@@ -17,7 +17,7 @@ setup_npm_lint() { install_npm scripts/lint lint-node; }
 
 setup_pip_lint() { install_pip scripts/lint lint-python; }
 
-setup_npm_site() { install_npm site site; }
+setup_npm_site() { install_npm docs/site site; }
 
 # lint needs only the types that examples/vendure uses, not the hundreds of packages that run Vendure.
 setup_npm_vendure() { install_npm e2e/shops/testdata/vendure vendure @vendure/core @vendure/common @nestjs/common typeorm; }

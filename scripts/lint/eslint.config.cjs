@@ -5,7 +5,7 @@ const js = require('@eslint/js')
 const globals = require('globals')
 const typescript = require('typescript-eslint')
 
-const browser = ['console/static/**', 'site/theme/**']
+const browser = ['console/static/**', 'docs/site/theme/**']
 
 module.exports = [
   js.configs.recommended,

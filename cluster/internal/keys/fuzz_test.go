@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"

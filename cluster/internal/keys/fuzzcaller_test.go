@@ -14,7 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/store"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/routetable"

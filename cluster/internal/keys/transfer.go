@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/replicas"
-	"github.com/onced/onced/protect"
 )
 
 var _ onced.Transfer = (*Calls)(nil)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/cluster/catchup"
+	"github.com/onced/onced/cluster/internal/catchup"
 )
 
 // Transport returns a transport that holds a follower's acknowledgment until its entries are durable in this log.

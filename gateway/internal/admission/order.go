@@ -6,7 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Reserve reserves a key. For a payment, the cluster first asks about the order (spec §3.19), and Reserve repeats the call with

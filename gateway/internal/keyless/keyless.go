@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/internal/notes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Scope is the scope of invented keys. No route reads a key in this scope from a request, or looks one up.

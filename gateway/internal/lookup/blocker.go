@@ -14,8 +14,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
-	"github.com/onced/onced/protect"
 )
 
 // This file looks up the unknown operations for which a guard has refused a request. They have other keys, and can belong

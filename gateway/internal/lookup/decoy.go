@@ -14,7 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/derived"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file checks a lookup that has found an operation. It repeats the lookup for a decoy, which is a key that nobody

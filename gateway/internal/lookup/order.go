@@ -16,8 +16,8 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/timelimit"
-	"github.com/onced/onced/protect"
 )
 
 // maxOrderBody limits the response about an order, before and after it is decoded.

@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // OriginalStatusHeader is the header in which the response to a lookup reports the operation's original status.

@@ -9,8 +9,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/logattr"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
-	"github.com/onced/onced/protect"
 )
 
 // Result is the result of a lookup. gateway.ProbeResult describes its values.

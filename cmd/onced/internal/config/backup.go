@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/onced/onced/backup"
+	"github.com/onced/onced/cmd/onced/internal/backup"
 )
 
 const maxBackupInterval = 7 * 24 * time.Hour

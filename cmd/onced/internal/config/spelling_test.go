@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/saved"
 )
 
 const cleanFile = `node_id: n1

@@ -10,8 +10,8 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/onced/onced/internal/textfile/saved"
 	"github.com/onced/onced/internal/wire"
+	"github.com/onced/onced/lab/saved"
 )
 
 func jsonlOf(f *File) Source { return &JSONL{File: f, Tenant: "acme"} }

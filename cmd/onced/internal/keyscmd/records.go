@@ -14,8 +14,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 // printRecord prints a record and its history as a table or as JSON.

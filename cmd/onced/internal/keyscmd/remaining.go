@@ -13,8 +13,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/timestamp"
-	"github.com/onced/onced/protect"
 )
 
 // This file lists the keys that did not run according to a report. The operator will release them, so any doubt keeps a

@@ -18,8 +18,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/plainid"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/protect"
 )
 
 // maxMatches limits the records that a search lists.

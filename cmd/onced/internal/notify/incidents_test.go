@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 func TestBodies(t *testing.T) {

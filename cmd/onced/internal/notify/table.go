@@ -11,7 +11,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/notes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // Notes and events are completed internal records of a tenant of their own, so they are never running or unknown, and

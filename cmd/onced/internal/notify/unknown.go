@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/incident"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // note is what the table keeps about an open incident.

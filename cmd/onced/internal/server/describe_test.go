@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced/metrics"
+	"github.com/onced/onced/internal/metrics"
 )
 
 func TestPublicURL(t *testing.T) {

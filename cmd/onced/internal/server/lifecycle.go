@@ -25,10 +25,10 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/tracing"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/metrics"
-	"github.com/onced/onced/tracing"
 )
 
 // backend is what differs between a node and a standalone gateway. The life cycle calls the methods in about this

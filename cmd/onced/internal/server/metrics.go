@@ -8,7 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
-	"github.com/onced/onced/metrics"
+	"github.com/onced/onced/internal/metrics"
 )
 
 // measuredDeps returns the dependencies of a gateway that uses the keeper and reports to m.

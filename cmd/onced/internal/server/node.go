@@ -15,25 +15,25 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/backup"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/notify"
+	"github.com/onced/onced/cmd/onced/internal/tracing"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/notices"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/metrics"
-	"github.com/onced/onced/tracing"
 )
 
 // node is a member of the cluster. It is a *cluster.Node except in tests.

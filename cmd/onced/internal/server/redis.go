@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/redisapi"
 )
 

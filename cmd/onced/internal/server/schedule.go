@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onced/onced/backup"
+	"github.com/onced/onced/cmd/onced/internal/backup"
 )
 
 // openBackups creates the scheduler if the settings have a destination for backups.

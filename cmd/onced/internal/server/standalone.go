@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/tracing"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
@@ -21,7 +22,6 @@ import (
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/tracing"
 )
 
 // RunGateway runs a gateway without a node until the context ends or something fails. load reads the settings again at

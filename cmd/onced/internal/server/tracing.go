@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onced/onced/tracing"
+	"github.com/onced/onced/cmd/onced/internal/tracing"
 )
 
 // traceFlushTimeout limits how long a collector can delay shutdown.

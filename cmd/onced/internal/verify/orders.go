@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // This file chooses the orders of the operations, which are the values of the route's guards. With once_per or pays, no two

@@ -16,9 +16,9 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/testenv"
-	"github.com/onced/onced/protect"
 )
 
 // The tests in this file run against everything that protects operations: the gateway and the net/http

@@ -72,7 +72,7 @@ func New(ctx context.Context, c Config) (*Tracer, error) {
 	}
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(process),
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(c.Ratio))))
-	return &Tracer{provider, provider.Tracer("github.com/onced/onced/tracing")}, nil
+	return &Tracer{provider, provider.Tracer("github.com/onced/onced/cmd/onced/internal/tracing")}, nil
 }
 
 // Start implements tracehook.Tracer.

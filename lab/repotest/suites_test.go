@@ -29,7 +29,7 @@ const printRuns = `
 var ownRuns = []testRun{
 	{check: "unit", dirs: []string{"..."}, tags: []string{"slow"}},
 	{check: "bench", dirs: []string{"lab/bench/..."}},
-	{check: "release", dirs: []string{"release"}},
+	{check: "release", dirs: []string{"scripts/releaser"}},
 }
 
 // testRun is one call of go test.

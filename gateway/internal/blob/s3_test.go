@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/s3"
-	"github.com/onced/onced/internal/s3/s3test"
+	"github.com/onced/onced/lab/s3test"
 )
 
 // openS3 returns a Store in the bucket of a fake server.

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/clock"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/fingerprint"
 )
 
 // Source is the part of an endpoint's response that names the account: a header, or a JSON field.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/s3"
-	"github.com/onced/onced/internal/s3/s3test"
+	"github.com/onced/onced/lab/s3test"
 	"github.com/onced/onced/lab/testenv"
 )
 

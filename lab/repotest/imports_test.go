@@ -13,22 +13,18 @@ import (
 var layers = [][]string{
 	{"."},
 	{"internal"},
-	{"fingerprint", "fsm", "metrics", "protect", "tracing"},
+	{"fsm"},
 	{"store"},
 	{"cluster"},
-	{"backup", "client", "console", "gateway", "httpapi", "redisapi"},
+	{"client", "console", "gateway", "httpapi", "redisapi"},
 	{"cmd"},
 	{"clients", "e2e", "examples", "lab", "scripts"},
 }
 
 // upwardImports are the exceptions, with their reasons.
 var upwardImports = map[string]string{
-	"internal/wire imports protect":             "the JSON of a record contains protect.MayRunUntil",
-	"internal/legacy imports fsm":               "it converts old rows to those of fsm, for both store and cluster",
-	"internal/legacy imports fsm/command":       "it applies old log entries",
-	"cmd/onced imports lab/load":                "onced bench is the load generator of the tests",
-	"cmd/onced/internal/demo imports lab/load":  "the demo runs its clients as the load generator does",
-	"cmd/onced/internal/demo imports lab/nodes": "the demo starts its nodes as the tests do",
+	"internal/legacy imports fsm":         "it converts old rows to those of fsm, for both store and cluster",
+	"internal/legacy imports fsm/command": "it applies old log entries",
 }
 
 // TestImportsPointDownward checks the imports of all packages, except those of their tests.

@@ -198,7 +198,7 @@ func TestDependencies(t *testing.T) {
 		if name == "google.golang.org/grpc" {
 			t.Error("the binary contains gRPC")
 		}
-		want := name == module+"/tracing" || name == module+"/cmd/onced" || name == module+"/cmd/onced/internal/server"
+		want := name == module+"/cmd/onced/internal/tracing" || name == module+"/cmd/onced" || name == module+"/cmd/onced/internal/server"
 		if got := strings.Contains(deps, "go.opentelemetry.io/"); strings.HasPrefix(name, module) && got != want {
 			t.Errorf("%s depends on OpenTelemetry: %t, want %t", name, got, want)
 		}

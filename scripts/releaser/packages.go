@@ -59,9 +59,9 @@ func (r *release) writePackages(b binary) error {
 			install(gatewayTemplate, "/usr/lib/systemd/system/onced-gateway@.service", 0o644),
 		}
 		info.Scripts = nfpm.Scripts{
-			PostInstall: r.source + "/release/hooks/postinstall",
-			PreRemove:   r.source + "/release/hooks/preremove",
-			PostRemove:  r.source + "/release/hooks/postremove",
+			PostInstall: r.source + "/scripts/releaser/hooks/postinstall",
+			PreRemove:   r.source + "/scripts/releaser/hooks/preremove",
+			PostRemove:  r.source + "/scripts/releaser/hooks/postremove",
 		}
 		var content bytes.Buffer
 		if err := format.packager.Package(nfpm.WithDefaults(info), &content); err != nil {

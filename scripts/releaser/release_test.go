@@ -69,7 +69,7 @@ func TestInstanceTemplate(t *testing.T) {
 			"StateDirectory=onced-gateway-%i",
 		},
 	} {
-		unit, err := os.ReadFile("../deploy/" + service + ".service")
+		unit, err := os.ReadFile("../../deploy/" + service + ".service")
 		if err != nil {
 			t.Fatal(err)
 		}

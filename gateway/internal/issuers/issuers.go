@@ -21,7 +21,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/notes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/internal/protect"
 )
 
 // A note is an internal record of notes.IssuerTenant. Its key is SUBJECT/NAME/HOUR, where HOUR is when it expires. A later note with

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/upstream"
 )
 

@@ -1,4 +1,4 @@
-module github.com/onced/onced/release
+module github.com/onced/onced/scripts/releaser
 
 go 1.27.4
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onced/onced/cluster/slowdisk"
+	"github.com/onced/onced/cluster/internal/slowdisk"
 	"github.com/onced/onced/lab/testenv"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/s3/s3test"
+	"github.com/onced/onced/lab/s3test"
 )
 
 const clusterID = "c1"
