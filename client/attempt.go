@@ -11,7 +11,6 @@ import (
 	"runtime/debug"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/pending"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
 )
@@ -184,7 +183,7 @@ func (t *task) unfinished(cause error, result protect.Result) error {
 	} else {
 		t.Log.Warn("client: an attempt of a named operation has failed; it will be resumed", "error", cause)
 	}
-	return withCause(pending.Problem(result.Stopped), cause)
+	return withCause(onced.PendingProblem(result.Stopped), cause)
 }
 
 // withCause adds a cause to the error, but not to the detail, which customers can see.

@@ -20,7 +20,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/lab/testenv"
@@ -267,10 +267,10 @@ func mixedCalls(t *testing.T, token string, prepare func(*combining)) (results m
 	if err != nil {
 		t.Fatal(err)
 	}
-	limited := limits.Keeper(hooked{n.keeper, func(_ context.Context, r onced.ReserveRequest) error {
+	limited := intake.LimitedKeeper(hooked{n.keeper, func(_ context.Context, r onced.ReserveRequest) error {
 		note("node: "+string(r.Key), r)
 		return nil
-	}}, limits.Config{Rate: 1, Burst: 20})
+	}}, intake.LimitsConfig{Rate: 1, Burst: 20})
 	for range 20 {
 		_, _ = limited.Reserve(t.Context(), onced.ReserveRequest{ID: onced.ID{Tenant: "greedy", Key: "k"}, Owner: "o"})
 	}

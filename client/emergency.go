@@ -6,7 +6,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/timelimit"
 )
 
 // checkOrder returns the status of a request's order in the mode Emergency, or the refusal of the request. It returns
@@ -30,7 +29,7 @@ func (o *operation) checkOrder(next http.Handler) (onced.OrderStatus, error) {
 	if err := o.findPayment(route, body); err != nil {
 		return "", err
 	}
-	status, err := timelimit.Call(context.WithoutCancel(o.r.Context()), protect.LookupTime(o.Timeout), o.payment.lookUp)
+	status, err := protect.CallWithin(context.WithoutCancel(o.r.Context()), protect.LookupTime(o.Timeout), o.payment.lookUp)
 	switch {
 	case err != nil:
 		orDefaultLog(o.Logger).Error("client: the lookup of an order failed, which counts as pending", "error", err)

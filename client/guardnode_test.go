@@ -17,12 +17,12 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // startNode starts a real node, and returns a client for it.
 func startNode(t *testing.T) *client.Client {
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
-	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 var digester = func() *fingerprint.Digester {
@@ -95,7 +95,7 @@ func appendFiles(text []byte, form *multipart.Form) ([]byte, error) {
 			if err != nil {
 				return nil, err
 			}
-			text = append(text, frozen.Sprintf("\n%q %q %q %x", field, header.Filename, header.Header.Get("Content-Type"), digest.Sum(nil))...)
+			text = append(text, stored.Sprintf("\n%q %q %q %x", field, header.Filename, header.Header.Get("Content-Type"), digest.Sum(nil))...)
 		}
 	}
 	return text, nil

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // functionScope ends the scope of the keys from Options.Key. Otherwise, a client of another route could send such a key
@@ -39,10 +39,10 @@ func (o *operation) keyFromFunction(body []byte, mayPass bool) (onced.Key, error
 		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is padded with spaces")
 	case strings.Contains(id, "[object Object]"):
 		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is the text of an object; expected a string or an integer")
-	case derived.IsPlaceholder(id):
+	case stored.IsPlaceholder(id):
 		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is a placeholder, which all operations would share")
 	}
-	return derived.Plain(id), nil
+	return stored.PlainID(id), nil
 }
 
 // callWithCopy calls an option with a copy of a request, so that it can read the body and parse the form.

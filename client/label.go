@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Labels say what an operation is about, such as {"order": "A-1042"}. Operators find operations by them, and guards compare
@@ -71,7 +71,7 @@ func labelText(name string, value any) (string, error) {
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s %v", name, err)
 	case text == "":
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is missing", name)
-	case derived.HasPlaceholder(text) || strings.Contains(text, "<nil>"):
+	case stored.HasPlaceholder(text) || strings.Contains(text, "<nil>"):
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is the placeholder %.40q", name, text)
 	}
 	return text, onced.CheckLabelValue(name, text)
@@ -117,7 +117,7 @@ func textOfJSON(value []byte) (string, error) {
 	if len(value) == 0 {
 		return "", nil
 	}
-	text, err := derived.Label("", value)
+	text, err := stored.DerivedLabel("", value)
 	if err != nil {
 		return "", errLabelType
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/timelimit"
 )
 
 // ErrNotFound is the error with which a lookup says that the operation has not happened. The operation then runs again,
@@ -127,7 +126,7 @@ func (m *middleware) startLookups() (err error) {
 func (o *operation) lookUpRefusal(status int) protect.Ending {
 	q := onced.Question{ID: o.id, Attempt: o.attempt, Account: o.account, Request: o.reservation.Request.Request}
 	find := func(ctx context.Context) (*onced.Response, error) { return o.answerer.Find(ctx, q) }
-	found, err := timelimit.Call(context.WithoutCancel(o.r.Context()), protect.LookupTime(o.Timeout), find)
+	found, err := protect.CallWithin(context.WithoutCancel(o.r.Context()), protect.LookupTime(o.Timeout), find)
 	switch {
 	case err == nil:
 		return protect.Ending{Outcome: Executed, Response: found, ByLookup: true}

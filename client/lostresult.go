@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/timelimit"
+	"github.com/onced/onced/internal/protect"
 )
 
 // This file handles the steps whose result is not kept, because it is too large or has no JSON.
@@ -21,7 +21,7 @@ func (o *StepOptions[T]) recoverResult(ctx context.Context, s *steps, t *task) (
 	if s.named != nil {
 		s.named.extend(name, limit)
 	}
-	found, err := timelimit.Call(context.WithoutCancel(ctx), limit, func(ctx context.Context) (T, error) { return o.Lookup(ctx, q) })
+	found, err := protect.CallWithin(context.WithoutCancel(ctx), limit, func(ctx context.Context) (T, error) { return o.Lookup(ctx, q) })
 	response, empty := foundStepResult(found)
 	if err = cmp.Or(err, empty); err != nil { // It is only logged, because it can contain private data.
 		orDefaultLog(t.Log).Warn("client: the result of a step was not kept, and its lookup has not found it", "step", name, "error", err)

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/pending"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -206,7 +205,7 @@ func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, inpu
 	case err := <-done:
 		return result, err
 	case <-ctx.Done():
-		return none, withCause(pending.Problem(false), ctx.Err())
+		return none, withCause(onced.PendingProblem(false), ctx.Err())
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // ErrNotExecuted is the error with which the function of Once or Step says that nothing happened, so that it can run
@@ -135,7 +135,7 @@ func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(c
 }
 
 func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) {
-	if derived.IsPlaceholder(key) || key == "<nil>" {
+	if stored.IsPlaceholder(key) || key == "<nil>" {
 		return nil, onced.Problemf(onced.CodeKeyInvalid, "the key is a placeholder, which all operations would share")
 	}
 	lookupName := ""

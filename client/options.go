@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/methods"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -156,7 +155,7 @@ func (o Options) withDefaults() Options {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
 	}
 	for _, method := range o.Methods {
-		if err := methods.Check(method); err != nil {
+		if err := protect.CheckMethod(method); err != nil {
 			panic("client: Options.Methods: " + err.Error())
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/reportname"
+	"github.com/onced/onced/internal/reports"
 )
 
 // This file finds the guards in Options.Routes whose pattern matches no route of the service. Routers cannot be listed
@@ -92,7 +92,7 @@ func (o *operation) comparePatterns(status int) {
 		case p.text == o.listed:
 			o.confirm(p)
 		case o.listed == "" && p.method == o.r.Method && (p.isNear(mountedPath(o.r)) || p.isNear(o.r.URL.EscapedPath())):
-			name, _ := new(reportname.Requests).Name(o.r.Method, mountedPath(o.r))
+			name, _ := new(reports.RequestNames).Name(o.r.Method, mountedPath(o.r))
 			o.warnOfPattern(p, "client: a guard seems to be off, because a request has nearly matched its pattern in Options.Routes; "+
 				"correct the pattern, or list the request's own route there", "request", name)
 		}
@@ -117,7 +117,7 @@ func (m *middleware) warnOfPattern(p *guardPattern, message string, attributes .
 }
 
 func (p *guardPattern) warning() onced.Warning {
-	return onced.Warning{Kind: "pattern", Subject: reportname.Shorten(p.text)}
+	return onced.Warning{Kind: "pattern", Subject: reports.ShortenName(p.text)}
 }
 
 // hasRouteIn reports whether h is a ServeMux that has a route, and not only a subtree, for an example of the pattern. r shows
@@ -175,7 +175,7 @@ func (p *guardPattern) isNear(path string) bool {
 	for len(want) > 0 && len(got) > 0 && want[0] == got[0] { // A prefix such as /api can grow to /api/v2.
 		want, got = want[1:], got[1:]
 	}
-	isID := func(segment string) bool { return !reportname.IsWord(segment) }
+	isID := func(segment string) bool { return !reports.IsWord(segment) }
 	return hasWord && min(len(want), len(got)) == 0 && !slices.ContainsFunc(slices.Concat(want, got), isID)
 }
 

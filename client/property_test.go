@@ -11,7 +11,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/internal/seeded"
 	"github.com/onced/onced/lab/seeds"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -22,7 +21,7 @@ import (
 func TestOnce(t *testing.T) {
 	for seed := range seeds.All(t, 10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			testenv.InVirtualTime(t, func(t *testing.T) { once(t, seeded.New(seed)) })
+			testenv.InVirtualTime(t, func(t *testing.T) { once(t, seeds.Shared(seed)) })
 		})
 	}
 }

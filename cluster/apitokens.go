@@ -10,9 +10,9 @@ import (
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/internal/propose"
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/findings"
-	"github.com/onced/onced/internal/watchable"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/store"
 )
 
@@ -34,13 +34,13 @@ type tokenView struct {
 	ctx        context.Context // ends when the node stops
 	node       keys.Node
 	table      *store.Table
-	findings   *findings.Board
+	findings   *logs.Findings
 	hasCluster func() bool   // reports whether the node has found its cluster
 	patience   time.Duration // see minTokenPatience
 
-	confirmed watchable.Value[confirmation]
-	requests  atomic.Uint64           // those that have had to wait
-	wanted    watchable.Value[uint64] // changes when one begins to wait
+	confirmed watch.Value[confirmation]
+	requests  atomic.Uint64       // those that have had to wait
+	wanted    watch.Value[uint64] // changes when one begins to wait
 }
 
 // confirmation is the result of a linearizable read. It is zero until the first read finishes.

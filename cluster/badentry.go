@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/replicas"
 )
 
@@ -31,7 +31,7 @@ func badEntry(index uint64, cause error) error {
 func (a *applier) applyOrLocate(logs []*raft.Log, responses []any) error {
 	err := a.apply(logs, responses)
 	switch {
-	case err == nil, a.dir.Err() != nil, oserr.Is(err): // No entry is at fault if the machine has failed.
+	case err == nil, a.dir.Err() != nil, disk.Is(err): // No entry is at fault if the machine has failed.
 		return err
 	case len(logs) == 1:
 		return badEntry(logs[0].Index, err)

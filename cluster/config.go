@@ -14,8 +14,8 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/marker"
-	"github.com/onced/onced/internal/notices"
 )
 
 // Peer is one of the cluster's first members.
@@ -64,7 +64,7 @@ type Config struct {
 	CheckResult func(key string, marker, result []byte, now time.Time) error
 	// Notices receives events such as elections. Each member shows the notices of all members. The default is
 	// a new Log.
-	Notices *notices.Log
+	Notices *logs.Notices
 
 	Wall     func() time.Time // this node's clock; defaults to time.Now
 	Registry prometheus.Registerer
@@ -93,7 +93,7 @@ func (c Config) withDefaults() Config {
 		c.CheckResult = marker.List(nil).CheckResult
 	}
 	if c.Notices == nil {
-		c.Notices = notices.New()
+		c.Notices = logs.NewNotices()
 	}
 	if c.Wall == nil {
 		c.Wall = time.Now

@@ -7,7 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 )
 
 func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
@@ -57,7 +57,7 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		for name, call := range map[string]func() error{
 			"a new key":               reserve(onced.ReserveRequest{ID: id("new"), Wait: 30 * time.Second}),
-			"a payment without a key": reserve(onced.ReserveRequest{ID: notes.ID(notes.Keyless, id("new"))}),
+			"a payment without a key": reserve(onced.ReserveRequest{ID: stored.NoteID(stored.KeylessNote, id("new"))}),
 			"an import":               store(id("imported")),
 			"a new lock":              set("new", onced.IfAbsent),
 		} {
@@ -72,8 +72,8 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 			Step:    &onced.Step{Name: "charge", Key: running.Key, Scope: running.Scope, Token: held.Record.Token},
 			Timeout: time.Second,
 		}))
-		await("a holder's redirect", reserve(onced.ReserveRequest{ID: notes.ID(notes.Redirect, running.ID)}))
-		await("a notification", store(notes.ID("event", running.ID)))
+		await("a holder's redirect", reserve(onced.ReserveRequest{ID: stored.NoteID(stored.RedirectNote, running.ID)}))
+		await("a notification", store(stored.NoteID("event", running.ID)))
 		await("a repeated lock", set("locked", onced.IfAbsent))
 		await("a result beside its lock", set("result", 0))
 		time.Sleep(time.Second)

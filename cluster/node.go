@@ -18,9 +18,8 @@ import (
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/replicas"
-	"github.com/onced/onced/internal/watchable"
 	"github.com/onced/onced/store"
 )
 
@@ -64,7 +63,7 @@ type Node struct {
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
 	diskSpeed     sharedCall[onced.DiskDiagnosis]
 	replays       *keys.ReplayCounter
-	findings      *findings.Board
+	findings      *logs.Findings
 	disk          diskWatch
 	upkeep        *upkeep
 	laggards      *catchup.Tracker
@@ -73,14 +72,14 @@ type Node struct {
 	checksums     checksums
 	incident      atomic.Pointer[replicas.Incident] // as in the table; nil if there is none
 
-	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster
-	elected       watchable.Value[bool]           // Raft's last leadership notification
-	leader        watchable.Value[propose.Leader] // the leader that serves, as this node knows it
-	leaderless    atomic.Pointer[time.Time]       // since when no leader is known; nil with one
-	servingTerm   atomic.Uint64                   // the term in which this node serves as the leader, or 0
-	leaderUpdate  sync.Mutex                      // held while leader is updated
-	elections     elections                       // protected by leaderUpdate
-	led           time.Time                       // when this node was last seen as the leader; zero after it has found another one
+	raft          atomic.Pointer[raft.Raft]   // nil until the node has found its cluster
+	elected       watch.Value[bool]           // Raft's last leadership notification
+	leader        watch.Value[propose.Leader] // the leader that serves, as this node knows it
+	leaderless    atomic.Pointer[time.Time]   // since when no leader is known; nil with one
+	servingTerm   atomic.Uint64               // the term in which this node serves as the leader, or 0
+	leaderUpdate  sync.Mutex                  // held while leader is updated
+	elections     elections                   // protected by leaderUpdate
+	led           time.Time                   // when this node was last seen as the leader; zero after it has found another one
 	members       atomic.Pointer[[]raft.Server]
 	membersUpdate sync.Mutex    // held while members is replaced
 	memberChange  chan struct{} // holds a value while the leader changes the membership
@@ -101,7 +100,7 @@ type Node struct {
 
 	lost   atomic.Pointer[lostNote] // nil unless the node has left Raft
 	losses lossReports
-	left   watchable.Value[bool] // true after lost is set
+	left   watch.Value[bool] // true after lost is set
 
 	ctx         context.Context // ends when the node fails or is shut down
 	cancel      context.CancelFunc

@@ -12,7 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/internal/notices"
+	"github.com/onced/onced/internal/logs"
 )
 
 // elections contains what this node knows about the last leader.
@@ -144,5 +144,5 @@ func (m *memberNotices) update(states map[string]memberState) []onced.Notice {
 		lost = notice.At
 		return repeated
 	})
-	return all[:min(len(all), notices.Max)]
+	return all[:min(len(all), logs.Max)]
 }

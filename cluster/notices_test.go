@@ -9,16 +9,16 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/internal/notices"
+	"github.com/onced/onced/internal/logs"
 )
 
 // TestNotices verifies that every node knows the elections and warnings of all nodes, also of those that are down, and
 // that each event appears once.
 func TestNotices(t *testing.T) {
-	logs := map[string]*notices.Log{}
+	notices := map[string]*logs.Notices{}
 	adjust := func(cfg *cluster.Config) {
-		cfg.Notices = notices.New()
-		logs[cfg.NodeID] = cfg.Notices
+		cfg.Notices = logs.NewNotices()
+		notices[cfg.NodeID] = cfg.Notices
 	}
 	inVirtualTime(t, adjust, func(c *virtualCluster) {
 		want := []string{"info " + c.peers[c.leader()].ID + " is the leader now"}
@@ -46,7 +46,7 @@ func TestNotices(t *testing.T) {
 		check("a change of the leader")
 
 		other := (leader + 1) % 3
-		logs[c.peers[other].ID].Add(onced.Notice{At: onced.InstantOf(time.Now()), Level: "warn", Text: "a warning"})
+		notices[c.peers[other].ID].Add(onced.Notice{At: onced.InstantOf(time.Now()), Level: "warn", Text: "a warning"})
 		want = slices.Insert(want, 0, "warn a warning")
 		check("a warning")
 		time.Sleep(time.Second)

@@ -19,8 +19,8 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/legacy"
-	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/store"
 )
@@ -52,7 +52,7 @@ func checkDataDir(path string) error {
 	case errors.Is(err, os.ErrNotExist):
 		return bootstrap.Refusef("%s is not the data directory of a node: check --data-dir and its mount", path)
 	case err != nil:
-		return bootstrap.Refusef("%w", oserr.ExplainIn(path, err))
+		return bootstrap.Refusef("%w", disk.ExplainIn(path, err))
 	}
 	return nil
 }

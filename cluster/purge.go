@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/watchable"
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/store"
 )
 
@@ -50,7 +50,7 @@ type purgeNote struct {
 type purger struct {
 	note   atomic.Pointer[purgeNote] // nil until Raft runs
 	wanted atomic.Uint64             // the erasures for whose purge a caller waits
-	doing  watchable.Value[string]
+	doing  watch.Value[string]
 	failed atomic.Bool // doing is an error
 }
 

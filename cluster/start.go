@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/store"
 )
 
@@ -39,7 +39,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		raftStopped: make(chan struct{}), done: make(chan struct{}), startedAt: onced.InstantOf(time.Now()),
 	}
 	n.replays = keys.NewReplayCounter(onced.Instant(n.clock.Wall()))
-	n.findings = findings.New(n.log)
+	n.findings = logs.NewFindings(n.log)
 	n.readIndex.run, n.verifiedIndex.run = n.callReadIndex, n.verifyLeadership
 	n.diskSpeed.run = n.measureDisk
 	n.ctx, n.cancel = context.WithCancel(context.WithoutCancel(ctx))

@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // testCluster runs nodes in this process, which are connected over TCP.
@@ -56,7 +56,7 @@ func startCluster(t testing.TB, nodes int, adjust func(i int, c *cluster.Config)
 
 func freeAddr(t testing.TB) string {
 	t.Helper()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/incident"
-	"github.com/onced/onced/internal/pace"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/store"
 )
@@ -29,7 +29,7 @@ func (n *Node) watchUnknown() {
 	var term uint64          // the last term in which this node was the leader
 	var logged onced.Instant // in that term, it has logged the records that became unknown before this time
 	for n.ctx.Err() == nil {
-		pacer, rows := pace.Start(), 0
+		pacer, rows := intake.StartScan(), 0
 		if serving := n.servingTerm.Load(); serving != term {
 			term, logged = serving, 0 // the previous leader may not have logged the last ones
 		}

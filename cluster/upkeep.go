@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )
@@ -32,7 +32,7 @@ type upkeep struct {
 	nodeID   string
 	dir      *store.Dir
 	table    *store.Table
-	findings *findings.Board
+	findings *logs.Findings
 	log      *slog.Logger
 	wall     func() time.Time
 

@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -91,7 +91,7 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !strings.HasPrefix(path, Path):
 		c.api.ServeHTTP(w, r)
 	case strings.HasPrefix(path, apiPath):
-		c.proxy.ServeHTTP(w, withToken(r, tokenOf(r), audit.ConsolePage))
+		c.proxy.ServeHTTP(w, withToken(r, tokenOf(r), logs.ConsolePage))
 	case path == sessionPath:
 		c.session(w, r)
 	default:
@@ -128,8 +128,8 @@ func cookieName(r *http.Request) string { return "onced_session_" + (&url.URL{Ho
 
 // withToken returns a copy of the request with the given token. The token replaces the Authorization header, in which
 // browsers send the password for a proxy in front of the node. Without a token, the header stays unchanged.
-func withToken(r *http.Request, token string, kind audit.ConsoleCall) *http.Request {
-	r = r.Clone(audit.WithConsoleCall(r.Context(), kind))
+func withToken(r *http.Request, token string, kind logs.ConsoleCall) *http.Request {
+	r = r.Clone(logs.WithConsoleCall(r.Context(), kind))
 	r.Header.Del("Cookie")
 	if token != "" {
 		r.Header.Set("Authorization", "Bearer "+token)
@@ -179,7 +179,7 @@ func (c *console) session(w http.ResponseWriter, r *http.Request) {
 		fail(w, 0, `the body is invalid; expected {"token": "TOKEN"}`)
 		return
 	}
-	call := withToken(r, token, audit.ConsoleSignIn)
+	call := withToken(r, token, logs.ConsoleSignIn)
 	call.Method, call.Body, call.ContentLength = http.MethodGet, http.NoBody, 0
 	call.URL = &url.URL{Path: callerPath}
 	cookie, page := split(token)

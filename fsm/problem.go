@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/pending"
 )
 
 // This file explains refusals to callers.
@@ -112,7 +111,7 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 
 // pendingProblem returns the problem for the retry of a named operation that is running or has stopped.
 func pendingProblem(record onced.Record) *onced.Problem {
-	p := pending.Problem(record.Operation.Stopped != "")
+	p := onced.PendingProblem(record.Operation.Stopped != "")
 	p.Record = &record
 	return p
 }

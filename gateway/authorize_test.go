@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 )
 
 // loginService accepts the tokens acme-1, acme-2, and other-1, whose accounts are acme and other. Only acme-1 passes /admin.
@@ -211,7 +211,7 @@ func TestUnconfirmedCallerReservesNothing(t *testing.T) {
 
 // TestOpenVirtualHost verifies that a revoked caller gets no replay through another Host, which the fingerprint ignores.
 func TestBrokenEndpointIsAFinding(t *testing.T) {
-	board := findings.New(slog.New(slog.DiscardHandler))
+	board := logs.NewFindings(slog.New(slog.DiscardHandler))
 	config := Config{Tenant: "single", Routes: []Route{{Match: "POST /charge", Authorize: "GET /whoami"}}}
 	gw, s := startAuthorizing(t, config, Deps{Report: board.Set})
 	s.with(func() { s.whoami = http.RedirectHandler("/login", http.StatusFound).ServeHTTP })

@@ -9,7 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/breaker"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/reportname"
+	"github.com/onced/onced/internal/reports"
 )
 
 // This file connects requests to package breaker.
@@ -99,7 +99,7 @@ func (o *operation) checkStillWanted() error {
 func (o *operation) refuseNewKey(cause string) error {
 	route := o.policy.Match
 	o.g.Meter.Overloaded(route, "breaker")
-	o.g.counts.add(onced.Report{Warnings: []onced.Warning{{Kind: "breaker", Subject: reportname.Shorten(route)}}})
+	o.g.counts.add(onced.Report{Warnings: []onced.Warning{{Kind: "breaker", Subject: reports.ShortenName(route)}}})
 	problem := onced.Problemf(onced.CodeUpstreamUnavailable, "the service behind the gateway %s; nothing was started", cause)
 	return retryAfter(problem, 5*time.Second)
 }

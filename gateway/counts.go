@@ -4,18 +4,17 @@ import (
 	"context"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/reportname"
 	"github.com/onced/onced/internal/reports"
 )
 
 // counts contains a gateway's observed and unmatched requests. The zero value is ready to use.
 type counts struct {
 	reports.Store
-	paths reportname.Requests
+	paths reports.RequestNames
 }
 
 func (c *counts) observed(route string, result onced.ObservedResult) {
-	c.add(onced.Report{Observed: []onced.ObservedCount{{Route: reportname.Shorten(route), Result: result, Count: 1}}})
+	c.add(onced.Report{Observed: []onced.ObservedCount{{Route: reports.ShortenName(route), Result: result, Count: 1}}})
 }
 
 func (c *counts) add(r onced.Report) { _ = c.Report(context.Background(), r) } // It cannot fail.
@@ -30,9 +29,9 @@ func (g *Gateway) TotalCounts() onced.Reported { return g.withObserving(g.counts
 func (g *Gateway) withObserving(r onced.Reported) onced.Reported {
 	r.Observing = nil
 	for _, route := range g.config.Load().ObservingRoutes() {
-		r.Observing = append(r.Observing, reportname.Shorten(route))
+		r.Observing = append(r.Observing, reports.ShortenName(route))
 		for _, result := range onced.ObservedResults {
-			r.Observed = append(r.Observed, onced.ObservedCount{Route: reportname.Shorten(route), Result: result})
+			r.Observed = append(r.Observed, onced.ObservedCount{Route: reports.ShortenName(route), Result: result})
 		}
 	}
 	return reports.Sum(r)

@@ -7,7 +7,6 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/timelimit"
 )
 
 // mayPay reports whether a payment on a route with mode: emergency may run. Otherwise, it has responded. It needs no cluster,
@@ -30,7 +29,7 @@ func (g *Gateway) mayPay(w http.ResponseWriter, r *http.Request, cfg *activeConf
 // checkOrder returns an error unless the lookup says that the order can be paid.
 func (o *operation) checkOrder() error {
 	limit := protect.LookupTime(o.policy.Timeout)
-	answer, err := timelimit.Call(o.req.Context(), limit, o.order.Send)
+	answer, err := protect.CallWithin(o.req.Context(), limit, o.order.Send)
 	switch {
 	case err != nil:
 		o.log.Error("the lookup of an order failed, which counts as pending", "route", o.policy.Match, "error", err, "limit", limit)

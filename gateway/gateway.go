@@ -26,8 +26,8 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tracehook"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // The configuration is defined in package routes.
@@ -178,7 +178,7 @@ func New(c Config, d Deps) (*Gateway, error) {
 	g.background, g.giveUp = context.WithCancel(context.Background())
 	g.claims.turn, g.claims.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	g.claims.refused.Store(new(map[string]bool))
-	g.claims.reading = routes.SecretSearch{File: textfile.Secret{Value: d.Secret, Verbatim: d.VerbatimSecret}, Records: d.Internal}
+	g.claims.reading = routes.SecretSearch{File: usertext.Secret{Value: d.Secret, Verbatim: d.VerbatimSecret}, Records: d.Internal}
 	cfg, err := g.compile(c, g.claims.reading.File.Earlier())
 	if err != nil {
 		return nil, err

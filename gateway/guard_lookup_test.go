@@ -9,7 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 )
 
 var payWithLookup = with(payOnce, addLookup)
@@ -61,7 +61,7 @@ func TestBlockerIsSettledByAnotherLookup(t *testing.T) {
 	runTill(t, Config{Routes: []Route{payWithLookup}}, func(s *till) {
 		s.pay("a", "Status", "502").want(502)
 		ctx, id := s.t.Context(), onced.ID{Tenant: "acme", Key: "a"}
-		lock, err := s.keeper.Reserve(ctx, onced.ReserveRequest{ID: notes.ID("lookup", id), Lease: time.Minute})
+		lock, err := s.keeper.Reserve(ctx, onced.ReserveRequest{ID: stored.NoteID("lookup", id), Lease: time.Minute})
 		if err != nil {
 			s.t.Fatal(err)
 		}

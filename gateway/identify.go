@@ -7,8 +7,8 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/gateway/internal/grpcwire"
-	"github.com/onced/onced/gateway/internal/keyless"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/errorpage"
@@ -92,7 +92,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 func (o *operation) readKey(body []byte, coding string) (err error) {
 	o.id.Scope, o.id.Key, err = o.match.Key(o.req.Header, body, coding)
 	if onced.CodeOf(err) == onced.CodeKeyRequired && o.policy.KeyOptional() && o.policy.HasPays() {
-		o.id.Scope, o.id.Key, err = keyless.Scope, keyless.NewKey(), nil
+		o.id.Scope, o.id.Key, err = admission.KeylessScope, admission.InventKey(), nil
 	}
 	if err != nil || o.policy.Observes { // An observed request runs anyway.
 		return err

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // The gateway stores internal records in the table, where all gateways can read them. They belong to the
@@ -26,12 +26,12 @@ const (
 )
 
 // internalID returns the ID of an internal record about the operation.
-func (o *operation) internalID(kind string) onced.ID { return notes.ID(kind, o.id) }
+func (o *operation) internalID(kind string) onced.ID { return stored.NoteID(kind, o.id) }
 
 // storeReleased stores the response of an operation that was not executed, so that the client can fetch it
 // after the operation's record is gone. It must be called before the key is released.
 func (o *operation) storeReleased(response *onced.Response) {
-	id := o.internalID(notes.Released)
+	id := o.internalID(stored.ReleasedNote)
 	id.Key += onced.Key(fmt.Sprintf(".%016d", uint64(o.token))) // sorted by attempt
 	for {
 		ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
@@ -55,7 +55,7 @@ func (o *operation) storeReleased(response *onced.Response) {
 // if there is none.
 func (o *operation) releasedResponse(ctx context.Context) (onced.Record, error) {
 	scope := protect.InternalScope
-	for _, prefix := range notes.ReleasedPrefixes(o.id) {
+	for _, prefix := range stored.ReleasedPrefixes(o.id) {
 		page, err := o.g.Internal.List(ctx, onced.ListRequest{
 			Tenant: o.id.Tenant, Scope: &scope, State: onced.StateCompleted, Prefix: prefix, Limit: onced.MaxListLimit,
 		})

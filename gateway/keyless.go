@@ -6,17 +6,17 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/gateway/internal/keyless"
+	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/internal/protect"
 )
 
 // isKeyless reports whether the gateway has invented the operation's key.
-func (o *operation) isKeyless() bool { return o.id.Scope == keyless.Scope }
+func (o *operation) isKeyless() bool { return o.id.Scope == admission.KeylessScope }
 
 // joinEqual waits for the attempt of an equal request, and responds with its result. Without such an attempt, it returns false,
 // and the operation holds the lock.
 func (o *operation) joinEqual() (responded bool) {
-	o.lock = keyless.NewLock(o.reservation)
+	o.lock = admission.NewKeylessLock(o.reservation)
 	began := time.Now()
 	result, err := o.acquireLock()
 	if result != nil && err == nil {
@@ -36,7 +36,7 @@ func (o *operation) joinEqual() (responded bool) {
 
 // acquireLock waits until the lock's holder has finished. It waits for later holders only as long as any duplicate does, because
 // refused requests take the lock one after the other.
-func (o *operation) acquireLock() (*keyless.Result, error) {
+func (o *operation) acquireLock() (*admission.KeylessResult, error) {
 	var first onced.Token
 	for end := time.Now().Add(o.wait); ; {
 		result, err := o.lock.Acquire(o.background())
@@ -51,7 +51,7 @@ func (o *operation) acquireLock() (*keyless.Result, error) {
 }
 
 // replayShared sends the response of an equal request.
-func (o *operation) replayShared(result *keyless.Result) {
+func (o *operation) replayShared(result *admission.KeylessResult) {
 	o.id.Key = result.Key
 	if result.Response != nil {
 		o.replay(onced.Record{Response: result.Response})
@@ -70,6 +70,6 @@ func (o *operation) replayShared(result *keyless.Result) {
 // their credentials may be newer.
 func (o *operation) share(outcome protect.Outcome, unstored *onced.Response) {
 	if o.lock != nil && outcome != protect.NotExecuted {
-		o.lock.Unlock(o.background(), &keyless.Result{Key: o.id.Key, Response: unstored})
+		o.lock.Unlock(o.background(), &admission.KeylessResult{Key: o.id.Key, Response: unstored})
 	}
 }

@@ -11,12 +11,12 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/admission"
 	"github.com/onced/onced/gateway/internal/breaker"
-	"github.com/onced/onced/gateway/internal/keyless"
-	"github.com/onced/onced/gateway/internal/logattr"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tracehook"
 )
@@ -42,9 +42,9 @@ type operation struct {
 	wait        time.Duration // how long a duplicate waits for the running operation
 
 	reservation *protect.Operation
-	order       *lookup.Order // nil without pays
-	lock        *keyless.Lock // nil if the client has sent a key
-	token       onced.Token   // 0 until the key is reserved
+	order       *lookup.Order          // nil without pays
+	lock        *admission.KeylessLock // nil if the client has sent a key
+	token       onced.Token            // 0 until the key is reserved
 	attempt     uint32
 	settled     bool        // settle was called, or a copy will call it
 	async       bool        // the operation runs in its own goroutine, which releases its resources
@@ -163,7 +163,7 @@ func (o *operation) release() {
 
 // recordLog returns a logger that identifies a record.
 func (o *operation) recordLog(rec onced.Record) *slog.Logger {
-	return logattr.WithRecord(o.log, o.id, rec)
+	return logs.WithRecord(o.log, o.id, rec)
 }
 
 // logUnknown logs that the operation may have happened.
@@ -172,7 +172,7 @@ func (o *operation) logUnknown(reason string) {
 }
 
 // consoleLink returns a log attribute with the address of the key in the web console, or none without a console.
-func (o *operation) consoleLink() slog.Attr { return logattr.ConsoleLink(o.g.Console, o.id) }
+func (o *operation) consoleLink() slog.Attr { return logs.ConsoleLink(o.g.Console, o.id) }
 
 // logLeaseEnd logs that the running operation has lost its reservation, or is about to.
 func (o *operation) logLeaseEnd(err error, lost bool) {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -435,7 +435,7 @@ func TestTenantLimitsAllowCompletion(t *testing.T) {
 			return false
 		})
 		k := newHookedKeeper()
-		bounded := limits.Keeper(k, limits.Config{Rate: 0.0001, Burst: 4, MaxKeys: 3})
+		bounded := intake.LimitedKeeper(k, intake.LimitsConfig{Rate: 0.0001, Burst: 4, MaxKeys: 3})
 		route := probing
 		route.Lease = "2s"
 		gw := startGateway(t, up, Deps{Keeper: bounded, Internal: k}, route)

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // chooseSecret switches to the secret that the live keys were written with, if that is another reading of the same file, or
@@ -72,6 +72,6 @@ func (g *Gateway) sealingSecret(cfg *activeConfig) []byte {
 // KeepsSecret reports whether the gateway would still find its records if it started with this content of its secret's file.
 func (g *Gateway) KeepsSecret(secret, verbatim []byte) bool {
 	inUse := g.sealingSecret(g.config.Load())
-	readings := textfile.Secret{Value: secret, Verbatim: verbatim}.Readings()
+	readings := usertext.Secret{Value: secret, Verbatim: verbatim}.Readings()
 	return slices.ContainsFunc(readings, func(reading []byte) bool { return bytes.Equal(reading, inUse) })
 }

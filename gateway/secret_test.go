@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/lab/saved"
 )
 
@@ -13,13 +13,13 @@ const plainSecret = "5c1f0b6e9d3a4782b1e6c09f7a2d8354\n"
 
 // withFile returns the dependencies of a gateway whose secret is in a file with this content.
 func withFile(content []byte) Deps {
-	secret := textfile.ParseSecret(content)
+	secret := usertext.ParseSecret(content)
 	return Deps{Secret: secret.Value, VerbatimSecret: secret.Verbatim}
 }
 
 // startEarlier starts a gateway that reads the file and announces nothing, as those of earlier releases do.
 func (s *shop) startEarlier(c Config, content []byte) *Gateway {
-	return s.start(c, Deps{Secret: textfile.ParseSecret(content).Earlier(), SecretIsDefault: true})
+	return s.start(c, Deps{Secret: usertext.ParseSecret(content).Earlier(), SecretIsDefault: true})
 }
 
 func secretFiles() map[string][]byte {

@@ -11,10 +11,10 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/explain"
+	"github.com/onced/onced/internal/errorpage"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // statusPath is where clients fetch the status of operations that they started with Prefer: respond-async.
@@ -80,8 +80,8 @@ func (g *Gateway) explainProblem(w http.ResponseWriter, r *http.Request, cfg *ac
 		c.extra = http.Header{"Allow": {"GET, HEAD"}}
 		refuse(http.StatusMethodNotAllowed, "the method is %.20q: expected GET", r.Method)
 	case code == "":
-		explain.All(w, r, contract.ProblemPath)
-	case !explain.One(w, r, contract.ProblemPath, code):
+		errorpage.ServeCodes(w, r, contract.ProblemPath)
+	case !errorpage.ServeCode(w, r, contract.ProblemPath, code):
 		refuse(http.StatusNotFound, "unknown error code %.60q: see %s", code, contract.ProblemPath)
 	}
 }
@@ -161,7 +161,7 @@ func (o *operation) parseStatusRequest(key string, query url.Values) (err error)
 		return onced.Problemf(onced.CodeKeyNotFound, "the scope %q belongs to the gateway", o.id.Scope)
 	}
 	if wait := query.Get("wait"); query.Has("wait") {
-		if o.wait, err = units.ParseDuration(wait); err != nil || o.wait < 0 || o.wait > onced.MaxWait {
+		if o.wait, err = usertext.ParseDuration(wait); err != nil || o.wait < 0 || o.wait > onced.MaxWait {
 			return onced.Problemf(onced.CodeInvalidRequest, "invalid wait %.60q: expected a duration from 0s to %s, such as 10s", wait, onced.MaxWait)
 		}
 	}

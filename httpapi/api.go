@@ -10,7 +10,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
@@ -86,7 +86,7 @@ type api struct {
 
 	decoding chan struct{} // full while a large body is decoded
 
-	auditLog   *audit.Log
+	auditLog   *logs.Audit
 	flushAudit sync.Once // arranges the last flush of auditLog
 }
 
@@ -185,7 +185,7 @@ func (a *api) routes() map[string]methods {
 }
 
 func (a *api) handler() http.Handler {
-	a.auditLog = audit.New(a.Logger)
+	a.auditLog = logs.NewAudit(a.Logger)
 	r := newRouter()
 	calls := frequentCalls{keyed: map[string]http.Handler{}, others: r}
 	for path, m := range a.routes() {

@@ -5,14 +5,14 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/tokens"
 )
 
-func actorOf(r *http.Request, who string) audit.Actor {
-	a := audit.Actor{Who: who, Remote: r.RemoteAddr, Via: audit.ViaAPI, ForwardedFor: r.Header.Get("X-Forwarded-For")}
-	if audit.ConsoleCallOf(r.Context()) != audit.NotConsole {
-		a.Via = audit.ViaConsole
+func actorOf(r *http.Request, who string) logs.Actor {
+	a := logs.Actor{Who: who, Remote: r.RemoteAddr, Via: logs.ViaAPI, ForwardedFor: r.Header.Get("X-Forwarded-For")}
+	if logs.ConsoleCallOf(r.Context()) != logs.NotConsole {
+		a.Via = logs.ViaConsole
 	}
 	return a
 }
@@ -43,10 +43,10 @@ func (c *call) auditRefusal(err error) {
 	switch {
 	case c.caller.suspended:
 	case p.Code == onced.CodeForbidden && who != "":
-		attrs = append(attrs, slog.String("path", audit.Shorten(c.r.URL.EscapedPath())))
+		attrs = append(attrs, slog.String("path", logs.Shorten(c.r.URL.EscapedPath())))
 	case p.Code != onced.CodeForbidden && p.Code != onced.CodeUnauthenticated:
 		return
-	case audit.ConsoleCallOf(c.r.Context()) == audit.ConsolePage && c.r.Header.Get("Authorization") == "":
+	case logs.ConsoleCallOf(c.r.Context()) == logs.ConsolePage && c.r.Header.Get("Authorization") == "":
 		return // The console finds out in this way that it must ask for a token.
 	}
 	if server, ok := c.r.Context().Value(http.ServerContextKey).(*http.Server); ok {
@@ -57,7 +57,7 @@ func (c *call) auditRefusal(err error) {
 
 // verb returns the name of the call in the audit log.
 func (c *call) verb() string {
-	if audit.ConsoleCallOf(c.r.Context()) == audit.ConsoleSignIn {
+	if logs.ConsoleCallOf(c.r.Context()) == logs.ConsoleSignIn {
 		return "sign_in"
 	}
 	return c.info.call

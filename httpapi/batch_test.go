@@ -18,7 +18,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -336,7 +336,7 @@ func TestBatchRateLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := config(limits.Keeper(mem, limits.Config{Rate: 0.01, Burst: 3}))
+	cfg := config(intake.LimitedKeeper(mem, intake.LimitsConfig{Rate: 0.01, Burst: 3}))
 	m := metrics.New(metrics.Options{Registry: prometheus.NewRegistry()})
 	cfg.Metrics = m
 	operations := []string{fmt.Sprintf(`{"op":"complete","key":"k","token":%d,"response":{"status":200}}`, held.Record.Token)}

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -54,10 +54,10 @@ func (c *call) body(limit int64, tooLarge func() error) ([]byte, error) {
 	data, err := readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), c.r.ContentLength)
 	_, exceeded := errors.AsType[*http.MaxBytesError](err)
 	switch {
-	case err == nil && textfile.HasUTF16Mark(data):
+	case err == nil && usertext.HasUTF16Mark(data):
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is in UTF-16; expected UTF-8")
 	case err == nil:
-		return bytes.TrimPrefix(data, []byte(textfile.Mark)), nil
+		return bytes.TrimPrefix(data, []byte(usertext.Mark)), nil
 	case exceeded:
 		return nil, tooLarge()
 	case errors.Is(err, os.ErrDeadlineExceeded):

@@ -15,7 +15,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -60,7 +60,7 @@ func (a *api) clusterStatus(ctx context.Context) onced.ClusterStatus {
 func (c *call) diagnosis() error { return c.replyJSON(c.Admin.Diagnose(c.r.Context())) }
 
 func (c *call) whoami() error {
-	if audit.ConsoleCallOf(c.r.Context()) == audit.ConsoleSignIn {
+	if logs.ConsoleCallOf(c.r.Context()) == logs.ConsoleSignIn {
 		c.audit(c.verb(), nil)
 	}
 	return c.replyJSON(struct {

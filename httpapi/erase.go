@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -45,7 +45,7 @@ func (c *call) auditErasure(r onced.EraseRequest, result onced.EraseResult, err 
 	attrs := []slog.Attr{slog.String("tenant", r.Tenant), slog.String("reason", r.Reason)}
 	switch {
 	case r.Key != "":
-		attrs = append(attrs, slog.String("by", "key"), audit.Scope(onced.ID{Tenant: r.Tenant, Scope: r.Scope, Key: r.Key}), slog.String("key", string(r.Key)))
+		attrs = append(attrs, slog.String("by", "key"), logs.AuditScope(onced.ID{Tenant: r.Tenant, Scope: r.Scope, Key: r.Key}), slog.String("key", string(r.Key)))
 	case r.LabelValue != "":
 		attrs = append(attrs, slog.String("by", "label"), slog.String("label", r.Label))
 	default:

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/internal/watchable"
 )
 
 const (
@@ -31,7 +31,7 @@ type eventSource struct {
 
 // poll polls the cluster until its last client disconnects.
 type poll struct {
-	messages watchable.Value[messages]
+	messages watch.Value[messages]
 	stop     context.CancelFunc
 }
 

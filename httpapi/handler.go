@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/pause"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/internal/wire"
@@ -127,7 +127,7 @@ func (c *call) context(wait time.Duration, detached bool) (context.Context, cont
 // key may belong to a later attempt by now.
 func (c *call) operatorContext(unfenced bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := c.context(0, true)
-	if paused, ok := ctx.Value(pauseKey{}).(pause.Detector); ok && unfenced {
+	if paused, ok := ctx.Value(pauseKey{}).(intake.PauseDetector); ok && unfenced {
 		context.AfterFunc(c.r.Context(), func() {
 			if paused(c.arrived) {
 				cancel()

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/intake"
-	"github.com/onced/onced/internal/plainid"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -282,7 +282,7 @@ func (c *call) forget() error {
 }
 
 func (c *call) auditKey(action string, err error, reason string, force bool) {
-	c.audit(action, err, slog.String("tenant", c.id.Tenant), audit.Scope(c.id), slog.String("key", string(c.id.Key)),
+	c.audit(action, err, slog.String("tenant", c.id.Tenant), logs.AuditScope(c.id), slog.String("key", string(c.id.Key)),
 		slog.String("reason", reason), slog.Bool("force", force))
 }
 
@@ -341,7 +341,7 @@ func (c *call) listDecisions() error {
 		return err
 	}
 	if filtered {
-		matcher := plainid.New(id)
+		matcher := stored.NewIDMatcher(id)
 		page.Decisions = slices.DeleteFunc(page.Decisions, func(d onced.Decision) bool { return !matcher.Matches(d.ID) })
 	}
 	c.reply(http.StatusOK, "ok", wire.EncodeDecisions(page))

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -66,7 +66,7 @@ func (p params) wait() (time.Duration, error) {
 	if !ok {
 		return 0, nil
 	}
-	d, err := units.ParseDuration(text)
+	d, err := usertext.ParseDuration(text)
 	if err != nil || d < 0 || d > onced.MaxWait {
 		return 0, onced.Problemf(onced.CodeInvalidRequest, `wait is %.40q; expected a duration up to %s, such as "10s"`, text, wire.FormatDuration(onced.MaxWait))
 	}

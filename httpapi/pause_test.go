@@ -9,7 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/pause"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -34,7 +34,7 @@ func (k slowKeeper) Allow(ctx context.Context, r onced.AllowRequest) (onced.Reco
 // withPause returns the context of a request that arrives now, directly after a pause if paused is set.
 func withPause(ctx context.Context, paused bool) context.Context {
 	now := time.Now()
-	return context.WithValue(ctx, pauseKey{}, pause.Detector(func(read time.Time) bool { return paused && read.Equal(now) }))
+	return context.WithValue(ctx, pauseKey{}, intake.PauseDetector(func(read time.Time) bool { return paused && read.Equal(now) }))
 }
 
 // abandon serves a request whose client has hung up.
@@ -47,7 +47,7 @@ func (l *life) abandon(paused bool, method, path, body string) {
 func TestServerDetectsPauses(t *testing.T) {
 	server := NewServer(ServerConfig{})
 	defer server.Shutdown(t.Context())
-	if _, ok := server.BaseContext(nil).Value(pauseKey{}).(pause.Detector); !ok {
+	if _, ok := server.BaseContext(nil).Value(pauseKey{}).(intake.PauseDetector); !ok {
 		t.Error("requests have no detector")
 	}
 }

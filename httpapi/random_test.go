@@ -14,7 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/intake"
 )
 
 // walk sends random requests to the real state machine.
@@ -102,7 +102,7 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 	for i := range 6_500 {
 		if i%5_000 == 0 || i == 6_000 { // The steps and the guards get an empty table.
 			keeper := fsmtest.NewKeeper(func() onced.Instant { return w.now })
-			cfg := config(limits.Keeper(keeper, limits.Config{MaxKeys: 2}))
+			cfg := config(intake.LimitedKeeper(keeper, intake.LimitsConfig{MaxKeys: 2}))
 			cfg.Cluster, cfg.Lookups, cfg.Guards = fixed{status: onced.ClusterStatus{Role: "leader"}}, keeper, keeper
 			w.handler = New(cfg)
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/pause"
+	"github.com/onced/onced/internal/intake"
 )
 
 const (
@@ -51,7 +51,7 @@ func NewServer(cfg ServerConfig) *http.Server {
 		ErrorLog:       slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
 			base := context.WithValue(context.Background(), workersKey{}, new(workers))
-			base = context.WithValue(base, pauseKey{}, pause.Detect(ctx))
+			base = context.WithValue(base, pauseKey{}, intake.DetectPauses(ctx))
 			return context.WithValue(base, shutdownKey{}, ctx.Done())
 		},
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tokens"
 )
@@ -137,7 +137,7 @@ func TestInternalRecordsWithoutLimits(t *testing.T) {
 	ring := &keyring{t: t}
 	gateway, client := ring.add("acme", tokens.RoleGateway, ""), ring.add("acme", tokens.RoleClient, "")
 	keeper := fsmtest.NewKeeper(func() onced.Instant { return at })
-	cfg := secured(ring, limits.Keeper(keeper, limits.Config{Rate: 0.01, Burst: 1, MaxKeys: 1}), false)
+	cfg := secured(ring, intake.LimitedKeeper(keeper, intake.LimitsConfig{Rate: 0.01, Burst: 1, MaxKeys: 1}), false)
 	cfg.Internal = keeper
 	handler := New(cfg)
 	for i, c := range []struct {

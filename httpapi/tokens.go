@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -121,7 +121,7 @@ func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (
 	}
 	t := onced.APIToken{Digest: tokens.Digest(secret), Name: body.Name, Tenant: body.Tenant, Roles: roles.Names()}
 	if body.ExpiresIn != "" {
-		lifetime, err := units.ParseDuration(body.ExpiresIn)
+		lifetime, err := usertext.ParseDuration(body.ExpiresIn)
 		if err != nil {
 			return invalid("expires_in: %s", err)
 		}
@@ -175,7 +175,7 @@ func (c *call) revokeTokens() error {
 			list, err = c.Tokens.ChangeAPITokens(ctx, onced.APITokenChange{Who: c.caller.Name, Revoke: digestsOf(chosen)})
 		}
 		c.audit("token_revoke", err, slog.String("name", strings.Join(body.Names, " ")),
-			slog.String("reason", audit.Shorten(body.Reason)), slog.Bool("force", body.Force))
+			slog.String("reason", logs.Shorten(body.Reason)), slog.Bool("force", body.Force))
 		return c.replyTokens(list, chosen, err)
 	})
 }

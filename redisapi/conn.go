@@ -15,7 +15,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
-	"github.com/onced/onced/internal/pause"
 )
 
 // maxReplyBytes is the size from which replies are sent before the batch is finished.
@@ -178,7 +177,7 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 // isGone reports whether the client has hung up, and input that was read at the given time may have waited during a pause.
-func (c *conn) isGone(readAt time.Time) bool { return c.server.paused(readAt) && pause.HungUp(c.Conn) }
+func (c *conn) isGone(readAt time.Time) bool { return c.server.paused(readAt) && intake.HungUp(c.Conn) }
 
 // limitTime sets a time limit if the client has not authenticated, or is in the middle of a command or a transaction.
 func (c *conn) limitTime() {

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/logs"
 )
 
 // Caller identifies a client.
@@ -46,8 +46,8 @@ func (c *conn) identify(verb, user, password string) (l login, temporary bool, e
 	return l, temporary, replyErrorf("%s %s", word, detail)
 }
 
-func (c *conn) actor(name string) audit.Actor {
-	return audit.Actor{Who: name, Remote: c.RemoteAddr().String(), Via: audit.ViaRedis}
+func (c *conn) actor(name string) logs.Actor {
+	return logs.Actor{Who: name, Remote: c.RemoteAddr().String(), Via: logs.ViaRedis}
 }
 
 func (c *conn) authenticate(user, password string) error {
@@ -113,7 +113,7 @@ func (c *conn) auditReads(results []onced.ValueResult, values []*onced.Value) {
 			default:
 				continue
 			}
-			id := onced.ID{Tenant: c.tenant, Scope: c.database, Key: onced.Key(audit.Shorten(key))}
+			id := onced.ID{Tenant: c.tenant, Scope: c.database, Key: onced.Key(logs.Shorten(key))}
 			c.server.audit.Read(c.server.ctx, c.actor(c.login.Name), command.command.name, id, slog.Int64("connection", c.id))
 		}
 	}

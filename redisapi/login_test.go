@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/intake"
 )
 
 // begins sends a command, and checks the beginning of its reply.
@@ -93,7 +93,7 @@ func TestAuditLog(t *testing.T) {
 
 // TestRate verifies that the rate refuses only the writes that start an operation, and keeps the order of a pipeline.
 func TestRate(t *testing.T) {
-	_, addr := start(t, Config{Admit: limits.New(limits.Config{Rate: 1e-6, Burst: 1}).Admit})
+	_, addr := start(t, Config{Admit: intake.NewLimits(intake.LimitsConfig{Rate: 1e-6, Burst: 1}).Admit})
 	c := dial(t, "tcp", addr)
 	c.send(encode("SET", "a", "running", "NX") + encode("SET", "b", "running", "NX", "GET") + encode("EXISTS", "b"))
 	for _, want := range []string{"+OK", "-TRYAGAIN the tenant exceeded", ":0"} {

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/pause"
+	"github.com/onced/onced/internal/intake"
 )
 
 const releaseScript = `if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) else return 0 end`
@@ -32,7 +32,7 @@ type backlog struct {
 }
 
 // newBacklog returns a connection to a server with the given pauses. In its table, the key k has a result for a day.
-func newBacklog(t *testing.T, paused pause.Detector) *backlog {
+func newBacklog(t *testing.T, paused intake.PauseDetector) *backlog {
 	values := newKeeper()
 	_, addr := start(t, Config{Values: values})
 	b := &backlog{server: NewServer(Config{Values: values}), other: dial(t, "tcp", addr)}
@@ -68,7 +68,7 @@ func (b *backlog) useTLS() {
 // hangUp calls end, and waits until the server's kernel knows.
 func (b *backlog) hangUp(end func() error) {
 	end()
-	for limit := time.Now().Add(10 * time.Second); !pause.HungUp(b.accepted); time.Sleep(time.Millisecond) {
+	for limit := time.Now().Add(10 * time.Second); !intake.HungUp(b.accepted); time.Sleep(time.Millisecond) {
 		if time.Now().After(limit) {
 			b.t.Error("the connection does not end")
 			return
@@ -195,7 +195,7 @@ func TestAbandonedPipelineKeepsItsResults(t *testing.T) {
 }
 
 func TestHalfClosedConnectionGetsOnlyTrueReplies(t *testing.T) {
-	for want, paused := range map[string]pause.Detector{":1\r\n:1\r\n": never, ":1\r\n": always} {
+	for want, paused := range map[string]intake.PauseDetector{":1\r\n:1\r\n": never, ":1\r\n": always} {
 		b := newBacklog(t, paused)
 		b.useTLS()
 		b.send("EXISTS k\r\n")

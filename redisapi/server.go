@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/audit"
+	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/metrics"
-	"github.com/onced/onced/internal/pause"
 )
 
 const (
@@ -66,8 +66,8 @@ type Server struct {
 	maxBatchReads int             // the number of values that one request can read, whatever their size
 	ctx           context.Context // ends when Shutdown stops waiting
 	cancel        context.CancelFunc
-	paused        pause.Detector
-	audit         *audit.Log
+	paused        intake.PauseDetector
+	audit         *logs.Audit
 	refusals      refusals
 	markers       marker.List
 	scripts       scripts
@@ -89,7 +89,7 @@ func NewServer(c Config) *Server {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{Config: c, conns: map[*conn]struct{}{}, maxBatchReads: max(1, onced.MaxReadBytes/c.MaxValueBytes)}
-	s.audit = audit.New(c.Logger)
+	s.audit = logs.NewAudit(c.Logger)
 	if s.Identify == nil {
 		s.Identify = func(_ context.Context, user, password string) (Caller, error) {
 			tenant, err := s.Authenticate(user, password)
@@ -102,7 +102,7 @@ func NewServer(c Config) *Server {
 		}
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.paused = pause.Detect(s.ctx)
+	s.paused = intake.DetectPauses(s.ctx)
 	return s
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
-	"github.com/onced/onced/internal/pause"
 )
 
 // writeValues executes the writes of the batch. If the node refuses new keys, it takes their locks out, and executes the rest.
@@ -64,7 +63,7 @@ func (c *conn) submit(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
 		var cancel func()
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
-		pause.Poll(ctx, func() {
+		intake.PollPauses(ctx, func() {
 			if c.isGone(readAt) {
 				cancel()
 			}

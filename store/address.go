@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/onced/onced/internal/datafile"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // AddressRecord says at which address a data directory may be used. A directory has none until its node moves or turns out
@@ -29,10 +28,10 @@ func (d *Dir) AddressRecord() (AddressRecord, error) {
 		return AddressRecord{}, nil
 	}
 	if err != nil {
-		return AddressRecord{}, oserr.ExplainIn(d.files.root, err)
+		return AddressRecord{}, disk.ExplainIn(d.files.root, err)
 	}
 	var r AddressRecord
-	if err = datafile.Unseal(data, &r); err == nil && (r.ServerID == "" || r.Address == "") {
+	if err = disk.Unseal(data, &r); err == nil && (r.ServerID == "" || r.Address == "") {
 		err = fmt.Errorf("%w: the record is incomplete", ErrDamaged)
 	}
 	if err != nil {
@@ -47,7 +46,7 @@ func (d *Dir) AddressRecord() (AddressRecord, error) {
 
 // SetAddressRecord replaces the record. The new one is durable when SetAddressRecord returns nil.
 func (d *Dir) SetAddressRecord(r AddressRecord) error {
-	data, err := datafile.Seal(r)
+	data, err := disk.Seal(r)
 	if err == nil {
 		err = d.files.replace(d.files.path(addressFile), data)
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // rejoinAdvice tells an operator what to do about a data directory that has lost data. The members cannot be read from
@@ -21,7 +21,7 @@ const rejoinAdvice = "move this data directory aside and keep it, because it may
 func explain(path string, work Work, err error) error {
 	switch {
 	case !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrBehind):
-		return oserr.ExplainIn(path, err)
+		return disk.ExplainIn(path, err)
 	case work == WorkRestore || work == WorkMigrate: // The damage is in their source, and they say so.
 		return err
 	case strings.Contains(err.Error(), rejoinAdvice):
@@ -31,11 +31,11 @@ func explain(path string, work Work, err error) error {
 }
 
 // systemFailed reports whether err is an error of the operating system, other than a missing file.
-func systemFailed(err error) bool { return oserr.Is(err) && !errors.Is(err, fs.ErrNotExist) }
+func systemFailed(err error) bool { return disk.Is(err) && !errors.Is(err, fs.ErrNotExist) }
 
 // withErrno restores the error number that a library has turned into text, as Pebble and bbolt do in places.
 func withErrno(err error) error {
-	if err == nil || oserr.Is(err) {
+	if err == nil || disk.Is(err) {
 		return err
 	}
 	const maxErrno = 133 // of Linux; macOS has fewer

@@ -18,10 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/datafile"
-	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/legacy"
-	"github.com/onced/onced/internal/oserr"
 )
 
 // Errors that Open and other functions return. Their messages say what to do.
@@ -31,7 +29,7 @@ var (
 	// ErrNotWritable means that the data directory is read-only or full, or that this process lacks permission.
 	ErrNotWritable = errors.New("the data directory is not writable")
 	// ErrDamaged means that data on disk, or in a received snapshot, is incomplete or has changed.
-	ErrDamaged = datafile.ErrDamaged
+	ErrDamaged = disk.ErrDamaged
 	// ErrBehind means that the table lacks entries that are no longer in Raft's log.
 	ErrBehind = errors.New("the table is behind Raft's log")
 	// ErrUnfinished means that a command was interrupted, and must be repeated before a node can use the directory.
@@ -259,8 +257,8 @@ func (d *Dir) close() error {
 
 // lockDir creates the data directory if it is missing, and locks it until the returned file is closed.
 func lockDir(path string) (_ *os.File, err error) {
-	defer func() { err = oserr.ExplainIn(path, err) }()
-	if err := durable.MkdirAll(path); err != nil {
+	defer func() { err = disk.ExplainIn(path, err) }()
+	if err := disk.MkdirAll(path); err != nil {
 		return nil, fmt.Errorf("creating data directory %s: %w", path, err)
 	}
 	name := filepath.Join(path, lockFile)

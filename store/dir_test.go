@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/lab/faultfs"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -104,7 +104,7 @@ func TestIdentityIsDurable(t *testing.T) {
 
 func TestDamagedDirectoriesAreRefused(t *testing.T) {
 	t.Parallel()
-	later, err := datafile.Seal(Identity{FormatVersion: encryptedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
+	later, err := disk.Seal(Identity{FormatVersion: encryptedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // guard watches the disk. It reports the first failed or stalled write to Options.Fatal, and then refuses all writes:
@@ -26,7 +26,7 @@ type guard struct {
 }
 
 func newGuard(limit time.Duration, fatal func(error)) *guard {
-	return &guard{limit: limit, fatal: fatal, explain: oserr.Explain, after: time.AfterFunc,
+	return &guard{limit: limit, fatal: fatal, explain: disk.Explain, after: time.AfterFunc,
 		ended: make(chan struct{}), reported: make(chan struct{})}
 }
 

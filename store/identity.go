@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // FormatVersion is the version of the data directory's format.
@@ -83,7 +83,7 @@ func (d *Dir) setIdentity(id Identity) error {
 	if err := id.check(); err != nil {
 		return fmt.Errorf("setting the identity: %w", err)
 	}
-	data, err := datafile.Seal(id)
+	data, err := disk.Seal(id)
 	if err != nil {
 		return fmt.Errorf("encoding the identity: %w", err)
 	}
@@ -115,7 +115,7 @@ func readIdentity(f files) (*Identity, error) {
 		return nil, err
 	}
 	var id Identity
-	if err := datafile.Unseal(data, &id); err != nil {
+	if err := disk.Unseal(data, &id); err != nil {
 		return nil, fmt.Errorf("reading %s: %w", path, err)
 	}
 	if err := id.check(); err != nil {

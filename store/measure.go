@@ -8,14 +8,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // MeasureSyncs appends small blocks to a temporary file, and returns how long it took to make one durable. It writes so
 // little that it can run while the node serves. Calls must not overlap.
 func (d *Dir) MeasureSyncs() (median, slowest time.Duration, err error) {
 	const maxSyncs, maxTime = 31, time.Second
-	defer func() { err = oserr.ExplainIn(d.files.root, err) }()
+	defer func() { err = disk.ExplainIn(d.files.root, err) }()
 	var times []time.Duration
 	var total time.Duration
 	err = d.syncBlocks("measure", func(took time.Duration) bool {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // Note names a small JSON file about the directory's cluster. Older releases ignore it. The cluster's ID is part of the
@@ -34,7 +34,7 @@ func (d *Dir) ReadNote(note Note, v any) error {
 	if err != nil {
 		return err
 	}
-	if err := datafile.Unseal(data, v); err != nil {
+	if err := disk.Unseal(data, v); err != nil {
 		return fmt.Errorf("reading %s: %w", path, err)
 	}
 	return nil
@@ -42,7 +42,7 @@ func (d *Dir) ReadNote(note Note, v any) error {
 
 // WriteNote replaces a note atomically and durably. Calls for the same note must not overlap.
 func (d *Dir) WriteNote(note Note, v any) error {
-	data, err := datafile.Seal(v)
+	data, err := disk.Seal(v)
 	if err != nil {
 		return fmt.Errorf("encoding %s: %w", d.notePath(note), err)
 	}

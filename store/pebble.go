@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // pebbleFormat is pinned, so that an upgraded node can be downgraded again.
@@ -184,7 +184,7 @@ func (l pebbleLogger) Fatalf(format string, args ...any) {
 	l.guard.lost.Store(true)
 	err := fmt.Errorf(format, args...)
 	for _, arg := range args {
-		if cause, ok := arg.(error); ok && oserr.Is(cause) { // The format would drop its path, or add a stack trace.
+		if cause, ok := arg.(error); ok && disk.Is(cause) { // The format would drop its path, or add a stack trace.
 			err = cause
 		}
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 var (
@@ -158,7 +158,7 @@ func (k *sink) finish() error {
 	case !k.flushed:
 		return errors.New("it has no data")
 	}
-	data, err := datafile.Seal(k.snap)
+	data, err := disk.Seal(k.snap)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 var _ raft.SnapshotStore = (*SnapshotStore)(nil)
@@ -100,7 +100,7 @@ func readSnapshot(f files, dir string) (snapshot, error) {
 	if err != nil {
 		return s, err
 	}
-	if err := datafile.Unseal(data, &s); err != nil {
+	if err := disk.Unseal(data, &s); err != nil {
 		return s, fmt.Errorf("reading %s: %w", f.PathJoin(dir, metaFile), err)
 	}
 	switch {

@@ -13,8 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/onced/onced/internal/datafile"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 var _ raft.StableStore = (*StableStore)(nil)
@@ -86,13 +85,13 @@ func (s *StableStore) create(f files, path string) error {
 
 // open opens the file and verifies its content.
 func (s *StableStore) open(path string) error {
-	err := withErrno(datafile.ReadBolt(path, func() error { return s.read(path) }))
+	err := withErrno(disk.ReadBolt(path, func() error { return s.read(path) }))
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, bolterrors.ErrTimeout):
 		err = fmt.Errorf("%w: stop the process that has locked this file", ErrLocked)
-	case !oserr.Is(err) && !errors.Is(err, ErrDamaged): // bbolt has rejected the content.
+	case !disk.Is(err) && !errors.Is(err, ErrDamaged): // bbolt has rejected the content.
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return fmt.Errorf("opening %s: %w", path, err)
@@ -109,7 +108,7 @@ func (s *StableStore) read(path string) error {
 	case errors.Is(err, raftboltdb.ErrKeyNotFound):
 		err = fmt.Errorf("%w: Raft's term and vote are missing", ErrDamaged)
 	case err == nil:
-		err = datafile.Unseal(data, &s.values)
+		err = disk.Unseal(data, &s.values)
 	}
 	if err == nil {
 		// If an earlier process failed to sync these values, they are only in the page cache.
@@ -123,7 +122,7 @@ func (s *StableStore) read(path string) error {
 
 // write replaces all values in one transaction.
 func (s *StableStore) write(values map[string][]byte) error {
-	data, err := datafile.Seal(values)
+	data, err := disk.Seal(values)
 	if err != nil {
 		return err
 	}

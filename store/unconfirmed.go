@@ -11,7 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // maxUnconfirmed limits the size of an unconfirmedIndex.
@@ -50,7 +50,7 @@ func (x *unconfirmedIndex) open(f files, table string, applied uint64) {
 	x.applied.Store(applied)
 	var note unconfirmedNote
 	data, err := f.read(f.path(unconfirmedFile))
-	if err == nil && datafile.Unseal(data, &note) == nil && note.Table == table && note.Applied >= applied {
+	if err == nil && disk.Unseal(data, &note) == nil && note.Table == table && note.Applied >= applied {
 		x.noted = &note
 	}
 }
@@ -67,7 +67,7 @@ func (x *unconfirmedIndex) save() {
 	complete := x.scanned && !x.scanning
 	note.Due = slices.Compact(slices.Sorted(maps.Values(x.ids)))
 	x.mu.Unlock()
-	if data, err := datafile.Seal(note); complete && err == nil {
+	if data, err := disk.Seal(note); complete && err == nil {
 		_ = x.files.replace(x.files.path(unconfirmedFile), data)
 	}
 }

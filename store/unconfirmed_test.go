@@ -9,7 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -143,7 +143,7 @@ func TestUnconfirmedNote(t *testing.T) {
 func TestNewClusterDropsUnconfirmedNote(t *testing.T) {
 	d := mustOpen(t, t.TempDir())
 	putUnconfirmed(t, d.Table(), 1, 1, nil)
-	ahead, err := datafile.Seal(unconfirmedNote{Table: tableName(1), Applied: 2})
+	ahead, err := disk.Seal(unconfirmedNote{Table: tableName(1), Applied: 2})
 	must(t, err)
 	must(t, d.files.replace(d.files.path(unconfirmedFile), ahead))
 	_, err = d.CreateCluster(NewCluster{ClusterID: "new", NodeID: "n1", ServerID: "n1/1", Address: "127.0.0.1:1"})

@@ -12,8 +12,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client/internal/manual"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // defaultTenant is the tenant of calls that name none.
@@ -113,7 +113,7 @@ func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 	if _, err := onced.KeyFromPath(string(r.Key)); err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if err := cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject), derived.CheckOrder(r.Pays)); err != nil {
+	if err := cmp.Or(r.WithDefaults().Validate(), stored.CheckGuards(r.Subject), stored.CheckOrder(r.Pays)); err != nil {
 		return onced.ReserveResult{}, err
 	}
 	r.Lease, r.Timeout = onced.MaxLease, min(r.Timeout, time.Millisecond)

@@ -6770,7 +6770,7 @@ function plainKey(id) {
 
 // ---- names.cjs ------------------------------------------------------------------------------------------------------
 //
-// Names requests for reports as gateways do (internal/reportname), so that the cluster can add up their counts.
+// Names requests for reports as gateways do (internal/reports), so that the cluster can add up their counts.
 
 const maxNames = 50
 const maxSiblings = 8 // different segments after the same prefix; more are probably names, such as those of customers

@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/client/clienttest"
 	raftnode "github.com/onced/onced/cluster"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // operations is the content of operations.json, or of another file in its format.
@@ -228,7 +228,7 @@ func TestOperationsInMemory(t *testing.T) {
 // runOnNode runs the cases of a file against a real node.
 func runOnNode(t *testing.T, name string) {
 	t.Parallel()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 const (
@@ -38,7 +38,7 @@ func (p *Port) accept() {
 		// Usually, the process has no file descriptors left.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		if p.logLimiter.allow("accept") {
-			p.cfg.Logger.Error("accepting a connection on the cluster port", "error", oserr.Explain(err))
+			p.cfg.Logger.Error("accepting a connection on the cluster port", "error", disk.Explain(err))
 		}
 		select {
 		case <-time.After(pause):

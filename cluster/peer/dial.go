@@ -8,7 +8,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // CheckDial opens a new connection to the node at addr, and closes it. Calls can succeed even if this fails, because
@@ -39,7 +39,7 @@ func (p *Port) dialWith(ctx context.Context, t *TLS, kind byte, addr, to string)
 	defer context.AfterFunc(p.ctx, cancel)()
 	raw, err := p.cfg.sockets.DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("dialing %s: %w", addr, oserr.Explain(err))
+		return nil, fmt.Errorf("dialing %s: %w", addr, disk.Explain(err))
 	}
 	c, err := p.introduce(ctx, t, raw, kind, addr, to)
 	if err != nil {

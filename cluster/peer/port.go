@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // Port is the cluster port of a node. It implements [Link] over TCP.
@@ -58,7 +58,7 @@ func Listen(cfg Config) (*Port, error) {
 		return nil, fmt.Errorf("cluster address %s is in use by another process: %w", cfg.Addr, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("opening cluster address %s: %w", cfg.Addr, oserr.Explain(err))
+		return nil, fmt.Errorf("opening cluster address %s: %w", cfg.Addr, disk.Explain(err))
 	}
 	p := &Port{
 		cfg: cfg, addr: cfg.Advertise, mux: NewMux(cfg.ServerID, cfg.Logger), listener: ln, calls: newConnListener(ln.Addr()),

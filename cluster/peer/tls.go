@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // TLS contains the settings for mutual TLS between the nodes: both sides present a certificate from
@@ -63,11 +63,11 @@ func FileTLS(cert, key, ca string) (*TLS, error) {
 func loadFiles(certFile, keyFile, caFile string) (*credentials, error) {
 	cert, err := certificate.ReadPair(certFile, keyFile)
 	if err != nil {
-		return nil, fmt.Errorf("reading the cluster certificate %s and its key %s: %w", certFile, keyFile, oserr.Explain(err))
+		return nil, fmt.Errorf("reading the cluster certificate %s and its key %s: %w", certFile, keyFile, disk.Explain(err))
 	}
 	accepted, err := certificate.Authorities(caFile)
 	if err != nil {
-		return nil, fmt.Errorf("the cluster's certificate authority: %w", oserr.Explain(err))
+		return nil, fmt.Errorf("the cluster's certificate authority: %w", disk.Explain(err))
 	}
 	roots := certificate.Pool(accepted)
 	authority, err := checkCertificate(cert, roots)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/internal/durable"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/store"
 )
 
@@ -89,7 +89,7 @@ func (c *backupCommand) download(a *cli.App, n cli.NodeAPI, file *os.File, info 
 	bar := newByteProgress(a.Stderr, "backup", response.ContentLength)
 	defer bar.Finish()
 	var writeErr error
-	to := &durable.Writer{File: file}
+	to := &disk.Writer{File: file}
 	backup, err := store.VerifyBackup(io.TeeReader(response.Body, writerFunc(func(p []byte) (int, error) {
 		stalled.Reset(stallTimeout)
 		bar.Write(p)
@@ -118,12 +118,12 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // byteProgress shows how many bytes were written to it.
 type byteProgress struct {
-	*progress.Bar
+	*terminal.Bar
 	done, total int64
 }
 
 func newByteProgress(w io.Writer, name string, total int64) *byteProgress {
-	b := &byteProgress{Bar: progress.New(w), total: total}
+	b := &byteProgress{Bar: terminal.NewBar(w), total: total}
 	b.Begin(name, "bytes")
 	return b
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type benchCommand struct {
@@ -25,7 +25,7 @@ type benchCommand struct {
 
 // Run puts load on the cluster and prints the result, even if it is interrupted.
 func (c *benchCommand) Run(a *cli.App) error {
-	b := &load.Bench{
+	b := &harness.Bench{
 		Tenant: c.Tenant, Mode: c.Mode, Duration: c.Duration, Callers: c.Concurrency, BodyBytes: int(c.BodyBytes), Retention: c.Retention,
 	}
 	if err := b.Validate(); err != nil {
@@ -44,7 +44,7 @@ func (c *benchCommand) Run(a *cli.App) error {
 		return cli.Refuse(err)
 	}
 	defer closeClient()
-	report, err := b.Run(a.Ctx, progress.New(a.Stderr))
+	report, err := b.Run(a.Ctx, terminal.NewBar(a.Stderr))
 	interrupted := errors.Is(err, context.Canceled) && a.Ctx.Err() != nil
 	if err != nil && !interrupted {
 		return a.CallError(err)
@@ -63,7 +63,7 @@ func (c *benchCommand) Run(a *cli.App) error {
 }
 
 // connect sets the client of b. It is a normal client, so that b measures what applications get.
-func (c *benchCommand) connect(b *load.Bench) (closeClient func(), err error) {
+func (c *benchCommand) connect(b *harness.Bench) (closeClient func(), err error) {
 	cfg, err := c.ClientConfig()
 	if err != nil {
 		return nil, err

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type compareCommand struct {
@@ -24,7 +24,7 @@ func (*compareCommand) Help() string {
 
 // Run compares one range after the other. It prints each difference at once, because there can be millions.
 func (c *compareCommand) Run(a *cli.App) error {
-	bar := progress.New(a.Stderr)
+	bar := terminal.NewBar(a.Stderr)
 	bar.Begin("compare", "keys")
 	var page replicas.Page
 	var cursor string
@@ -57,7 +57,7 @@ func (c *compareCommand) Run(a *cli.App) error {
 		return err
 	}
 	fmt.Fprintf(a.Stderr, "Compared %s keys on %s. Keys that differ: %s.\n",
-		progress.Thousands(compared), strings.Join(page.Nodes, ", "), progress.Thousands(differences))
+		terminal.Thousands(compared), strings.Join(page.Nodes, ", "), terminal.Thousands(differences))
 	if len(page.LeftOut) > 0 {
 		fmt.Fprintf(a.Stderr, "Not compared in full: %s. Such a node is down or far behind.\n", strings.Join(page.LeftOut, ", "))
 	}

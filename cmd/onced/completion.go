@@ -6,7 +6,6 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/cmd/onced/internal/completion"
 )
 
 type completionCommand struct {
@@ -25,9 +24,9 @@ func (*completionCommand) Help() string {
 
 // Run prints the script for a shell, or responds to a call from that script.
 func (c *completionCommand) Run(a *cli.App, parsed *kong.Context) error {
-	text := completion.Script(c.Shell)
+	text := cli.CompletionScript(c.Shell)
 	if len(c.Word) > 0 {
-		text = completion.Complete(parsed.Model.Node, c.Word)
+		text = cli.Complete(parsed.Model.Node, c.Word)
 	}
 	_, err := io.WriteString(a.Stdout, text)
 	return err

@@ -22,8 +22,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/gateway"
 	gatewayroutes "github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/terminal"
 )
 
@@ -43,10 +42,10 @@ func (c *devCommand) Run(a *cli.App) error {
 		return cli.Refuse(err)
 	}
 	if settings.DataDir, err = os.MkdirTemp("", "onced-dev-"); err != nil {
-		return cli.Refuse(oserr.Explain(err))
+		return cli.Refuse(disk.Explain(err))
 	}
 	defer os.RemoveAll(settings.DataDir)
-	requests := &requestLog{w: a.Guard(terminal.Raw(a.Stdout)), color: progress.SupportsColor(a.Stdout), hints: map[string]bool{}}
+	requests := &requestLog{w: a.Guard(terminal.Raw(a.Stdout)), color: terminal.SupportsColor(a.Stdout), hints: map[string]bool{}}
 	p := serverProcess(a, a.NewLogger("error", settings.LogFormat), nil) // Warnings and other messages are for the operator of a cluster.
 	exit := p.Exit
 	p.Exit = func(err error) {
@@ -55,7 +54,7 @@ func (c *devCommand) Run(a *cli.App) error {
 	}
 	listener, err := listenForGateway(defaultGatewayPort, c.Upstream)
 	if err != nil {
-		return cli.Refuse(oserr.Explain(err))
+		return cli.Refuse(disk.Explain(err))
 	}
 	settings.GatewayAddr, settings.Gateway.Addr = listener.Addr().String(), listener.Addr().String()
 	err = server.RunNode(ctx, p, server.Node{

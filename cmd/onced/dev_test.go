@@ -7,13 +7,13 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 // TestListenForGateway looks for a port several times at once, as commands that start together do.
 func TestListenForGateway(t *testing.T) {
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
-	"github.com/onced/onced/internal/repeats"
+	"github.com/onced/onced/internal/logs"
 )
 
 type gatewayCommand struct {
@@ -22,7 +22,7 @@ func (c *gatewayCommand) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return restartable(cli.Refuse(err))
 	}
-	log, flush := repeats.Summarize(a.NewLogger(settings.LogLevel, settings.LogFormat))
+	log, flush := logs.SummarizeRepeats(a.NewLogger(settings.LogLevel, settings.LogFormat))
 	defer flush()
 	return restartable(server.RunGateway(a.Ctx, serverProcess(a, log, hangups), settings, load))
 }

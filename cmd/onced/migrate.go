@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/store"
 )
 
@@ -35,7 +35,7 @@ func (c *migrateCommand) Run(a *cli.App) (err error) {
 	if c.DataDir == "" && c.TokensFile == "" {
 		return cli.Refuse(errors.New("missing flags: --data-dir=DIR"))
 	}
-	bar := progress.New(a.Stderr)
+	bar := terminal.NewBar(a.Stderr)
 	defer bar.Finish()
 	var dir *store.Migration
 	if c.DataDir != "" {

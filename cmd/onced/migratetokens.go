@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/onced/onced/internal/durable"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // tokensAdvice is printed when data of the first release was converted without its tokens.
@@ -36,7 +36,7 @@ func planTokens(w io.Writer, name string) (*tokensChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	content, err := textfile.Read(path)
+	content, err := usertext.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (c *tokensChange) write() error {
 	if err := c.withDraft(func(draft string) error { return os.Rename(draft, c.path) }); err != nil {
 		return err
 	}
-	return durable.SyncDir(filepath.Dir(c.path))
+	return disk.SyncDir(filepath.Dir(c.path))
 }
 
 // withDraft calls use with a temporary file that has the new content, and the permissions and the owner of the old file.

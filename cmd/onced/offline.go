@@ -7,7 +7,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // offlineFlags are the flags of commands that change a data directory while no node uses it.
@@ -48,7 +48,7 @@ var errInterrupted = errors.New("interrupted")
 
 // recordProgress shows the steps that read every record, and ends them with its context.
 type recordProgress struct {
-	*progress.Bar
+	*terminal.Bar
 	ctx context.Context
 }
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 )
 
 type providerCommand struct {
@@ -15,7 +15,7 @@ type providerCommand struct {
 
 // Run runs a payment provider until a signal arrives.
 func (c *providerCommand) Run(a *cli.App) error {
-	p, err := provider.New(c.Addr, c.Charge)
+	p, err := harness.NewProvider(c.Addr, c.Charge)
 	if err != nil {
 		return cli.Refuse(err)
 	}

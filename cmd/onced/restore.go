@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/store"
 )
 
@@ -85,7 +85,7 @@ func (c *restoreCommand) restore(a *cli.App, name string, file io.Reader, size i
 	if err != nil {
 		return cli.OfflineError(err)
 	}
-	fmt.Fprintf(a.Stdout, "Restored %s. Verified records: %s.\n", name, progress.Thousands(origin.Records))
+	fmt.Fprintf(a.Stdout, "Restored %s. Verified records: %s.\n", name, terminal.Thousands(origin.Records))
 	fmt.Fprintf(a.Stdout, `Created the new cluster %s with node %s in %s.
 
 It has the records of cluster %s up to log entry %d, written at %s.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type routesAccept struct {
@@ -177,7 +177,7 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 			}
 		}
 	}
-	keys := progress.Thousands(int(a.HiddenKeys)) + " live " + english.PluralWord(int(min(a.HiddenKeys, 2)), "key", "")
+	keys := terminal.Thousands(int(a.HiddenKeys)) + " live " + english.PluralWord(int(min(a.HiddenKeys, 2)), "key", "")
 	if a.AtLeast {
 		keys = "at least " + keys
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/doctor"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
-	"github.com/onced/onced/cmd/onced/internal/trust"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 type secretCommand struct {
@@ -72,7 +72,7 @@ func (c *secretCommand) Run(a *cli.App, parsed *kong.Context) error {
 		return err
 	}
 	if err := file.Replace(c.File); err != nil {
-		return fmt.Errorf("replacing %s: %w", c.File, oserr.Explain(err))
+		return fmt.Errorf("replacing %s: %w", c.File, disk.Explain(err))
 	}
 	done := "Added the secret " + id + "."
 	if c.RemoveOld {
@@ -89,7 +89,7 @@ func (c *secretCommand) checkMembers(a *cli.App, id string) error {
 	if err = cmp.Or(err, status.refusal); err != nil {
 		return fmt.Errorf("%s was not changed, because the cluster cannot say whether it has the new secret; check --nodes: %w", c.File, err)
 	}
-	if names := trust.Lacking(status.Members, id); len(names) > 0 {
+	if names := doctor.LackingTrust(status.Members, id); len(names) > 0 {
 		return fmt.Errorf("%s was not changed, because the new secret %s is not confirmed for %s: copy the file there, and send SIGHUP; "+
 			"to leave out a node that is down, or for a notify_secret_file whose receiver has the new secret, add --force", c.File, id, cli.Printable(english.OxfordWordSeries(names, "and")))
 	}

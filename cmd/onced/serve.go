@@ -5,14 +5,13 @@ import (
 	"fmt"
 
 	"github.com/alecthomas/kong"
-	// The container image has no root certificates. This package provides them if the system has none.
 	_ "golang.org/x/crypto/x509roots/fallback"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/repeats"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/store"
 )
 
@@ -29,12 +28,12 @@ func (c *serveCommand) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return restartable(cli.Refuse(err))
 	}
-	log, flush := repeats.Summarize(a.NewLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID))
+	log, flush := logs.SummarizeRepeats(a.NewLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID))
 	defer flush()
 	process := serverProcess(a, log, hangups)
 	exit := process.Exit
-	process.Exit = func(err error) { exit(oserr.ExplainIn(settings.DataDir, err)) }
-	err = oserr.Explain(server.RunNode(a.Ctx, process, server.Node{Settings: settings, Load: load}))
+	process.Exit = func(err error) { exit(disk.ExplainIn(settings.DataDir, err)) }
+	err = disk.Explain(server.RunNode(a.Ctx, process, server.Node{Settings: settings, Load: load}))
 	if errors.Is(err, store.ErrNeedsMigration) {
 		return cli.Refuse(fmt.Errorf("%w; for this node: %s", err, migrateCommand{DataDir: settings.DataDir, TokensFile: settings.TokensFile}.line()))
 	}
@@ -44,8 +43,8 @@ func (c *serveCommand) Run(a *cli.App, parsed *kong.Context) error {
 // restartable turns the refusal of a server into a failure if its cause can pass. After a refusal, systemd would leave the
 // server stopped, even when the port is free or the disk has space again.
 func restartable(err error) error {
-	if oserr.Passing(err) || errors.Is(err, store.ErrLocked) {
-		return errors.New(cli.OneLine(oserr.Explain(err).Error()))
+	if disk.Passing(err) || errors.Is(err, store.ErrLocked) {
+		return errors.New(cli.OneLine(disk.Explain(err).Error()))
 	}
 	return err
 }

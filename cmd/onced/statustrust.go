@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/cmd/onced/internal/trust"
+	"github.com/onced/onced/cmd/onced/internal/doctor"
 )
 
 // printTrust prints which secrets or authorities the members accept.
 func (r *statusReport) printTrust(w io.Writer) {
-	s, ok := trust.Summarize(r.Members)
+	s, ok := doctor.SummarizeTrust(r.Members)
 	if !ok {
 		return
 	}

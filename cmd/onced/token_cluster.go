@@ -12,7 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -36,7 +36,7 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 	if c.Expires == "never" {
 		c.Expires = ""
 	}
-	if _, err := units.ParseDuration(c.Expires); err != nil && c.Expires != "" {
+	if _, err := usertext.ParseDuration(c.Expires); err != nil && c.Expires != "" {
 		return cli.Refuse(fmt.Errorf("--expires: %w", err))
 	}
 	// Every attempt sends the same token, so that a lost response does no harm.

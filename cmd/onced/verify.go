@@ -15,8 +15,8 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/verify"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type verifyCommand struct {
@@ -72,12 +72,12 @@ func (c *verifyCommand) Run(a *cli.App) error {
 	}
 	plan, err := c.plan(file)
 	if err != nil {
-		return cli.Refuse(oserr.Explain(err))
+		return cli.Refuse(disk.Explain(err))
 	}
 	if err := c.confirm(a, plan.Effects()); err != nil {
 		return err
 	}
-	bar, waiting := progress.New(a.Stderr), ""
+	bar, waiting := terminal.NewBar(a.Stderr), ""
 	plan.Run(a.Ctx, verify.Observer{
 		Checked: func(check verify.Check) {
 			bar.Finish()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/verify"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // sample returns the request that the flags describe.
@@ -46,14 +46,14 @@ func readHeaders(flags []string) (http.Header, error) {
 		lines := strings.Split(strings.TrimSpace(flag), "\n")
 		path, isFile := strings.CutPrefix(flag, "@")
 		if isFile {
-			text, err := textfile.Read(path)
+			text, err := usertext.Read(path)
 			if err != nil {
 				return nil, err
 			}
 			if len(text) > maxHeaderFile {
 				return nil, fmt.Errorf("%s is larger than the limit of %d bytes", path, maxHeaderFile)
 			}
-			lines = textfile.Lines(text)
+			lines = usertext.Lines(text)
 		}
 		for i, line := range lines {
 			name, value, ok := strings.Cut(line, ":")

@@ -25,8 +25,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -90,7 +90,7 @@ func requireChromium(t *testing.T) {
 
 // cluster is a cluster of three nodes. Its tokens belong to the tenant acme.
 type cluster struct {
-	*nodes.Cluster
+	*harness.Cluster
 	*client.Client // an operator, to create records
 	t              *testing.T
 	payments       *payments // behind the gateways
@@ -116,14 +116,14 @@ func startCluster(t *testing.T) *cluster {
 	c.must(os.WriteFile(c.tokensFile, []byte(operatorLine+"\n"+userLine+"\n"+rootLine+"\n"), 0o600))
 	secret := filepath.Join(dir, "secret")
 	c.must(os.WriteFile(secret, []byte(operator), 0o600)) // any random text
-	c.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: 3, Configure: func(n *nodes.Node) {
+	c.Cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: dir, Count: 3, Configure: func(n *harness.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"] = false, c.tokensFile
-		n.Settings["gateway"] = nodes.Settings{
+		n.Settings["gateway"] = harness.Settings{
 			"service": "payments", "addr": n.Gateway, "upstream": c.payments.URL, "account": "header:X-Account",
-			"routes": []nodes.Settings{{"match": "POST /charges", "on_unknown": "lookup", "lookup": "GET /charges/{key}", "lookup_after": "1s"}},
+			"routes": []harness.Settings{{"match": "POST /charges", "on_unknown": "lookup", "lookup": "GET /charges/{key}", "lookup_after": "1s"}},
 		}
 		n.Settings["gateway_secret_file"] = secret
-		n.Settings["redis_addr"], n.Settings["redis_in_flight"] = n.Redis, nodes.Settings{"value": "running", "lease": onced.MinLease.String()}
+		n.Settings["redis_addr"], n.Settings["redis_in_flight"] = n.Redis, harness.Settings{"value": "running", "lease": onced.MinLease.String()}
 	}})
 	c.must(err)
 	t.Cleanup(func() { c.Kill() })
@@ -144,11 +144,11 @@ func (c *cluster) must(err error) {
 }
 
 // leader waits until a node leads, and returns it.
-func (c *cluster) leader() (leader *nodes.Node) {
+func (c *cluster) leader() (leader *harness.Node) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
-	c.must(nodes.Poll(ctx, func() error {
+	c.must(harness.Poll(ctx, func() error {
 		for _, n := range c.Nodes {
 			response, err := http.Get("http://" + n.API + "/readyz")
 			if err != nil {

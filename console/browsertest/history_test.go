@@ -15,7 +15,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 type object = map[string]any
@@ -240,7 +240,7 @@ func readFreedKey(c *cluster, b *browser) {
 	c.payments.findsNothing.Store(true)
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
-	c.must(nodes.Poll(ctx, func() error {
+	c.must(harness.Poll(ctx, func() error {
 		if c.record(id.Tenant, string(id.Key)).State != onced.StateAbsent {
 			return errors.New("the lookup has not freed the key")
 		}

@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestFailover watches a cluster while its leader is killed.
@@ -74,12 +73,12 @@ func TestNodeFails(t *testing.T) {
 }
 
 // startLoad sends payments through the gateway of a node until the end of the test. A third of them are retries.
-func (c *cluster) startLoad(n *nodes.Node) {
+func (c *cluster) startLoad(n *harness.Node) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
-		load.Run(ctx, load.Options{Callers: 16, Rate: 40, Duration: 10 * timeout}, func(_ context.Context, _, i int) error {
+		harness.RunLoad(ctx, harness.LoadOptions{Callers: 16, Rate: 40, Duration: 10 * timeout}, func(_ context.Context, _, i int) error {
 			if i%3 == 2 {
 				i = max(i-50, 0)
 			}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // payments is the service behind the gateways. It charges for each POST request, and its lookups fail at first.
@@ -54,7 +54,7 @@ func (p *payments) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // pay sends a payment through the gateway of a node. Its key is the number of the order.
-func (c *cluster) pay(n *nodes.Node, tenant, order string) error {
+func (c *cluster) pay(n *harness.Node, tenant, order string) error {
 	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, "http://"+n.Gateway+"/charges", strings.NewReader(fmt.Sprintf(`{"order":%q}`, order)))
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (c *cluster) pay(n *nodes.Node, tenant, order string) error {
 }
 
 // payUnknown sends a payment whose outcome is unknown, because the bank does not respond.
-func (c *cluster) payUnknown(n *nodes.Node, tenant, order string) {
+func (c *cluster) payUnknown(n *harness.Node, tenant, order string) {
 	c.t.Helper()
 	c.payments.broken.Store(true)
 	defer c.payments.broken.Store(false)

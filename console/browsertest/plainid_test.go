@@ -4,14 +4,14 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // TestLookUpPlainID looks up webhooks by the IDs that their keys are derived from.
 func TestLookUpPlainID(t *testing.T) {
 	c, b := startCluster(t), startBrowser(t)
 	store := func(scope string, texts ...string) onced.ID {
-		id := onced.ID{Tenant: "default", Scope: scope, Key: derived.Key(texts...)}
+		id := onced.ID{Tenant: "default", Scope: scope, Key: stored.DerivedKey(texts...)}
 		reserved, err := c.Reserve(t.Context(), onced.ReserveRequest{ID: id, Route: "POST /hook"})
 		c.must(err)
 		_, err = c.Complete(t.Context(), onced.CompleteRequest{ID: id, Token: reserved.Record.Token, Response: newResponse(`{"received":true}`)})

@@ -11,7 +11,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestSettle settles payments whose outcome is unknown.
@@ -23,7 +23,7 @@ func TestSettle(t *testing.T) {
 	}
 	c.payUnknown(n, "acme", "order-2001")
 	c.redis(n, "SET invoice-311 running") // The application never stores a result.
-	c.must(nodes.Poll(t.Context(), func() error {
+	c.must(harness.Poll(t.Context(), func() error {
 		markers, err := c.ListMarkers(t.Context(), onced.ListRequest{Tenant: "acme", State: onced.StateUnknown})
 		if err == nil && len(markers.Records) == 0 {
 			err = errors.New("the lease has not ended")
@@ -138,7 +138,7 @@ func (c *cluster) record(tenant, order string) onced.Record {
 }
 
 // redis sends a command to the Redis port of a node, and returns the last line of the reply.
-func (c *cluster) redis(n *nodes.Node, command string) string {
+func (c *cluster) redis(n *harness.Node, command string) string {
 	c.t.Helper()
 	conn, err := net.Dial("tcp", n.Redis)
 	c.must(err)

@@ -21,7 +21,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // shopHost leads to loopback in the tests' Chromium. Unlike localhost, it receives no Sec-Fetch headers.
@@ -41,7 +41,7 @@ type shop struct {
 	shopOptions
 	*browser // signed in, and showing the form
 	url      string
-	node     *nodes.Node
+	node     *harness.Node
 	form     *template.Template
 
 	orders  atomic.Int64
@@ -74,9 +74,9 @@ func startShop(t *testing.T, o shopOptions) *shop {
 	service := httptest.NewServer(s)
 	t.Cleanup(service.Close)
 
-	var file struct{ Gateway nodes.Settings }
+	var file struct{ Gateway harness.Settings }
 	s.must(yaml.Unmarshal([]byte(settings), &file))
-	c, err := nodes.New(nodes.Options{Binary: binary, Dir: t.TempDir(), Count: 1, Configure: func(n *nodes.Node) {
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: t.TempDir(), Count: 1, Configure: func(n *harness.Node) {
 		file.Gateway["addr"], file.Gateway["upstream"] = n.Gateway, service.URL
 		n.Settings["gateway"], s.node = file.Gateway, n
 	}})
@@ -153,7 +153,7 @@ func (s *shop) poll(check func(ctx context.Context) error) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
-	s.must(nodes.Poll(ctx, func() error { return check(ctx) }))
+	s.must(harness.Poll(ctx, func() error { return check(ctx) }))
 }
 
 // waitTitle waits until the browser has loaded a page whose heading begins with title.

@@ -14,7 +14,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -27,7 +26,7 @@ const (
 	getGateways = "kubectl -n payments get pods -l onced-gateway "
 )
 
-func TestMain(m *testing.M) { verdict.Run(m, nil) }
+func TestMain(m *testing.M) { testenv.RunWithVerdict(m, nil) }
 
 // TestGuide follows docs/kubernetes.md from the installation of an earlier release to a restore.
 func TestGuide(t *testing.T) {
@@ -140,7 +139,7 @@ func (c *cluster) loseMachine(charges *charges) {
 			c.t.Logf("the Service listed the dead pod for %.0f s", time.Since(stopped).Seconds())
 		})
 		if len(failures) == 0 {
-			verdict.Inconclusive(c.t, "the loss of the machine has interrupted no request")
+			testenv.Inconclusive(c.t, "the loss of the machine has interrupted no request")
 		}
 		c.await(c.begin("Connect to the cluster", "onced-0", survivor), "^degraded: "+leader+" is down")
 		c.run(getNodes)

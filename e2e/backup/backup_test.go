@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/s3test"
 )
 
@@ -23,8 +23,8 @@ func TestScheduledBackup(t *testing.T) {
 	for setting, destination := range map[string]any{"backup_dir": t.TempDir(), "backup_s3": s3test.New(t).Config} {
 		t.Run(setting, func(t *testing.T) {
 			t.Parallel()
-			c := rig.StartCluster(t, func(n *nodes.Node) {
-				n.Settings = nodes.Settings{setting: destination, "backup_interval": "1s", "backup_keep": 1}
+			c := rig.StartCluster(t, func(n *harness.Node) {
+				n.Settings = harness.Settings{setting: destination, "backup_interval": "1s", "backup_keep": 1}
 			})
 			var records []rig.Written
 			for i := range 40 {
@@ -62,7 +62,9 @@ func TestScheduledBackup(t *testing.T) {
 
 func TestOverdueBackup(t *testing.T) {
 	t.Parallel()
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings = nodes.Settings{"backup_dir": os.DevNull, "backup_interval": "1s"} })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) {
+		n.Settings = harness.Settings{"backup_dir": os.DevNull, "backup_interval": "1s"}
+	})
 	c.StartNodes()
 	rig.Eventually(t, func() error {
 		o := rig.Run(t, "status", "--nodes", c.URLs()[0])

@@ -21,8 +21,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -36,7 +35,7 @@ func noise(i, size int) []byte {
 // restoreNewest restores the newest backup of a stopped cluster to a new node, and starts that.
 func restoreNewest(t *testing.T, from *rig.Cluster, program string) *rig.Cluster {
 	t.Helper()
-	restored := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Binary = program })
+	restored := rig.NewCluster(t, 1, func(n *harness.Node) { n.Binary = program })
 	restore := exec.CommandContext(t.Context(), program, "restore", "--data-dir", restored.Nodes[0].Data, "--node-id", "n1", "--from", filepath.Join(from.Dir, "n1.yaml"))
 	if out, err := restore.CombinedOutput(); err != nil {
 		t.Fatalf("restoring: %v: %s", err, out)
@@ -47,8 +46,8 @@ func restoreNewest(t *testing.T, from *rig.Cluster, program string) *rig.Cluster
 
 func TestS3Backups(t *testing.T) {
 	s := startSeaweed(t)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
-		n.Settings = nodes.Settings{"backup_s3": s.bucketWithKey("backups/", seaweedSecret), "backup_interval": "2s", "backup_keep": 2}
+	c := rig.StartCluster(t, func(n *harness.Node) {
+		n.Settings = harness.Settings{"backup_s3": s.bucketWithKey("backups/", seaweedSecret), "backup_interval": "2s", "backup_keep": 2}
 	})
 	var records []rig.Written
 	for i := range 40 {
@@ -75,13 +74,13 @@ func TestS3Backups(t *testing.T) {
 // exporter is a node whose gateway stores large responses in a bucket.
 type exporter struct {
 	*rig.Cluster
-	node *nodes.Node
+	node *harness.Node
 	runs atomic.Int64
 	body string
 }
 
 // startExporter starts a node that uses the bucket for responses of the given size, and for backups.
-func startExporter(t *testing.T, bucket nodes.Settings, size int, env ...string) *exporter {
+func startExporter(t *testing.T, bucket harness.Settings, size int, env ...string) *exporter {
 	e := &exporter{body: string(noise(1, size))}
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		e.runs.Add(1)
@@ -89,10 +88,10 @@ func startExporter(t *testing.T, bucket nodes.Settings, size int, env ...string)
 		io.WriteString(w, e.body)
 	}))
 	t.Cleanup(service.Close)
-	e.Cluster = rig.NewCluster(t, 1, func(n *nodes.Node) {
-		gateway := rig.GatewaySettings(n.Gateway, service.URL, nodes.Settings{"match": "POST /exports/{id}"})
-		gateway["blobs"] = nodes.Settings{"s3": bucket}
-		n.Settings, n.Env = nodes.Settings{"gateway": gateway, "backup_s3": bucket, "backup_interval": "1s"}, env
+	e.Cluster = rig.NewCluster(t, 1, func(n *harness.Node) {
+		gateway := rig.GatewaySettings(n.Gateway, service.URL, harness.Settings{"match": "POST /exports/{id}"})
+		gateway["blobs"] = harness.Settings{"s3": bucket}
+		n.Settings, n.Env = harness.Settings{"gateway": gateway, "backup_s3": bucket, "backup_interval": "1s"}, env
 	})
 	e.node = e.Nodes[0]
 	e.StartNodes()
@@ -196,7 +195,7 @@ func TestS3HugeBackup(t *testing.T) {
 	}
 	s := startSeaweed(t)
 	capped := testenv.Capped(t, rig.Binary)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Binary = capped })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Binary = capped })
 	n := c.Nodes[0]
 	c.StartNodes()
 	forEachKey(t, count, func(ctx context.Context, key string, i int) error {
@@ -209,7 +208,7 @@ func TestS3HugeBackup(t *testing.T) {
 	t.Logf("filling the table: %s", peakMemory(t, n))
 
 	c.Must(n.Stop(rig.Timeout))
-	n.Settings = nodes.Settings{"backup_s3": s.bucketWithKey("huge/", seaweedSecret), "backup_interval": "168h", "backup_keep": 1}
+	n.Settings = harness.Settings{"backup_s3": s.bucketWithKey("huge/", seaweedSecret), "backup_interval": "168h", "backup_keep": 1}
 	c.StartNodes()
 	rig.Eventually(t, func() error {
 		if s.uploads(t.Context()) == 0 {
@@ -222,11 +221,11 @@ func TestS3HugeBackup(t *testing.T) {
 	readAll(c) // during the backup, so that the caches are full
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
-	c.Must(nodes.Poll(ctx, func() error {
+	c.Must(harness.Poll(ctx, func() error {
 		status, err := n.Status(ctx)
 		switch at, _ := status.NewestBackup(); {
 		case !n.Running():
-			return nodes.Permanent(fmt.Errorf("the node has ended: %w", n.Err()))
+			return harness.Permanent(fmt.Errorf("the node has ended: %w", n.Err()))
 		case err == nil && at == 0:
 			return errors.New("there is no backup")
 		}
@@ -251,7 +250,7 @@ func forEachKey(t *testing.T, count int, call func(ctx context.Context, key stri
 	t.Helper()
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
-	load.Run(ctx, load.Options{Callers: 4, Count: count}, func(ctx context.Context, _, i int) error {
+	harness.RunLoad(ctx, harness.LoadOptions{Callers: 4, Count: count}, func(ctx context.Context, _, i int) error {
 		if err := call(ctx, fmt.Sprint("k-", i), i); err != nil {
 			cancel(fmt.Errorf("key %d: %w", i, err))
 		}
@@ -263,7 +262,7 @@ func forEachKey(t *testing.T, count int, call func(ctx context.Context, key stri
 }
 
 // peakMemory describes the memory of a running node. VmHWM is the peak of its resident set, and the cap applies to VmData.
-func peakMemory(t *testing.T, n *nodes.Node) string {
+func peakMemory(t *testing.T, n *harness.Node) string {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 	s3signer "github.com/minio/minio-go/v7/pkg/signer"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 const (
@@ -56,7 +56,7 @@ func startSeaweed(t *testing.T) *seaweed {
 		t.Skip("needs weed (conda-forge package seaweedfs)")
 	}
 	s := &seaweed{t: t, dir: t.TempDir()}
-	server := &nodes.Process{Log: filepath.Join(s.dir, "log"), Env: []string{"HOME=" + s.dir}, Args: []string{
+	server := &harness.Process{Log: filepath.Join(s.dir, "log"), Env: []string{"HOME=" + s.dir}, Args: []string{
 		"weed", "server", "-dir=" + s.dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false",
 		"-volume.max=100", "-volume.preStopSeconds=0", "-master.volumeSizeLimitMB=1024", "-s3", "-s3.port.iceberg=0",
 		"-s3.config=" + s.write("users.json", seaweedUsers), "-s3.iam.config=" + s.write("roles.json", seaweedRoles),
@@ -64,7 +64,7 @@ func startSeaweed(t *testing.T) *seaweed {
 	var addr string
 	for _, flag := range []string{"master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc", "s3.port.grpc", "s3.port"} {
 		var err error
-		addr, err = nodes.FreeAddr()
+		addr, err = harness.FreeAddr()
 		s.must(err)
 		_, port, _ := net.SplitHostPort(addr)
 		server.Args = append(server.Args, "-"+flag+"="+port)
@@ -107,12 +107,12 @@ func (s *seaweed) write(name, text string) string {
 }
 
 // bucket returns the settings for a folder of the bucket, without credentials.
-func (s *seaweed) bucket(prefix string) nodes.Settings {
-	return nodes.Settings{"endpoint": s.url, "bucket": seaweedBucket, "prefix": prefix}
+func (s *seaweed) bucket(prefix string) harness.Settings {
+	return harness.Settings{"endpoint": s.url, "bucket": seaweedBucket, "prefix": prefix}
 }
 
 // bucketWithKey adds the permanent key to bucket, with the given secret.
-func (s *seaweed) bucketWithKey(prefix, secret string) nodes.Settings {
+func (s *seaweed) bucketWithKey(prefix, secret string) harness.Settings {
 	settings := s.bucket(prefix)
 	settings["access_key_file"], settings["secret_key_file"] = s.write("key", seaweedKey), s.write(secret, secret)
 	return settings

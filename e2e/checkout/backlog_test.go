@@ -14,7 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // The limits of resumes.
@@ -89,7 +89,7 @@ func (s *checkoutShop) abandon(count int) []*checkoutOrder {
 	for i := range orders {
 		orders[i] = s.newOrder()
 	}
-	result := load.Run(s.T.Context(), load.Options{Callers: 64, Count: count}, func(ctx context.Context, _, i int) error {
+	result := harness.RunLoad(s.T.Context(), harness.LoadOptions{Callers: 64, Count: count}, func(ctx context.Context, _, i int) error {
 		input, err := json.Marshal(orders[i])
 		if err != nil {
 			return err

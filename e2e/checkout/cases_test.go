@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // checkoutCases are the sequences of TestCheckout in which only a resume can finish an order.
@@ -134,7 +134,7 @@ func (s *checkoutShop) fatalInput() {
 			time.Sleep(s.timeout / 5)
 			deaths.Add(1)
 			a.instance.Kill()
-		case load.Sleep(ctx, s.timeout/2) != nil:
+		case harness.Sleep(ctx, s.timeout/2) != nil:
 			bystanders.Add(1)
 		}
 	})

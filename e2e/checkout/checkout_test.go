@@ -11,7 +11,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/seeds"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -134,7 +133,7 @@ func testCheckout(t *testing.T, form rig.Form) {
 		inEachLanguage(t, server, settings, func(s *checkoutShop) {
 			s.run("kills", func(s *checkoutShop) {
 				if missing := s.sell(kills, form).missing(form); len(missing) > 0 {
-					verdict.Inconclusive(s.T, "the kills have not caused: %s", strings.Join(missing, "; "))
+					testenv.Inconclusive(s.T, "the kills have not caused: %s", strings.Join(missing, "; "))
 				}
 			})
 			for _, c := range checkoutCases {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // providerLink is the network between a service of examples/checkout and its provider. It delays each POST. If the caller
@@ -87,7 +87,7 @@ func (l *providerLink) post(w http.ResponseWriter, r *http.Request) {
 		delay = 0
 	}
 	l.points.reach(r.Context(), l.points.inStep("during", onced.Key(fields.Key)))
-	if gone := load.Sleep(r.Context(), delay) != nil; gone && r.URL.Path == "/charges" {
+	if gone := harness.Sleep(r.Context(), delay) != nil; gone && r.URL.Path == "/charges" {
 		if lose {
 			return
 		}

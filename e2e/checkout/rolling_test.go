@@ -15,8 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/verdict"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/seeds"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -130,7 +129,7 @@ func newRollout(s *checkoutShop, released string) *rollout {
 	}
 	s.watch(func(ctx context.Context, a arrival) {
 		if r.observe(a) {
-			_ = load.Sleep(ctx, 3*time.Second) // The provider is slow, so that the step outlasts a shutdown that does not wait.
+			_ = harness.Sleep(ctx, 3*time.Second) // The provider is slow, so that the step outlasts a shutdown that does not wait.
 		}
 	})
 	s.revive(s.instances...)
@@ -339,7 +338,7 @@ func (r *rollout) judge() {
 		}
 		for _, event := range required {
 			if r.seen[event] == 0 {
-				verdict.Inconclusive(r.T, "the deployments have not caused this event: %s", event)
+				testenv.Inconclusive(r.T, "the deployments have not caused this event: %s", event)
 			}
 		}
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/postgres"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -89,7 +89,7 @@ type checkoutShop struct {
 
 // shopInstance is a process of the service, or the provider.
 type shopInstance struct {
-	*nodes.Process
+	*harness.Process
 	addr string
 }
 
@@ -158,7 +158,7 @@ func startCheckoutShop(t *testing.T, server, language string, settings shopSetti
 	// Like a load balancer, the transport holds a request while the service restarts. It uses each connection once, because it
 	// would repeat a request with an Idempotency-Key if a reused connection broke.
 	dial := func(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-		err = nodes.Poll(ctx, func() (err error) {
+		err = harness.Poll(ctx, func() (err error) {
 			conn, err = net.Dial(network, addr)
 			return err
 		})
@@ -214,7 +214,7 @@ func (s *checkoutShop) edit(file, from, to string) {
 
 // newInstance prepares a process without starting it.
 func (s *checkoutShop) newInstance(name string, args []string) *shopInstance {
-	p := &nodes.Process{Args: args, Log: filepath.Join(s.Dir, name+".log")}
+	p := &harness.Process{Args: args, Log: filepath.Join(s.Dir, name+".log")}
 	s.T.Cleanup(func() {
 		p.Kill()
 		if warning := testenv.MiddlewareWarning(p.LogTail(1 << 20)); warning != "" {
@@ -245,7 +245,7 @@ func (s *checkoutShop) revive(instances ...*shopInstance) {
 			case err == nil:
 				return conn.Close()
 			case !p.Running():
-				return nodes.Permanent(p.Err())
+				return harness.Permanent(p.Err())
 			}
 			return err
 		})

@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // evidence counts what the kills of TestCheckout have caused.
@@ -110,7 +110,7 @@ func (s *checkoutShop) effects() map[string]map[string][]effect {
 func (s *checkoutShop) awaitEnd(order *checkoutOrder) {
 	ctx, cancel := context.WithTimeout(s.T.Context(), 2*(rig.Timeout+s.timeout))
 	defer cancel()
-	s.Must(nodes.Poll(ctx, func() error {
+	s.Must(harness.Poll(ctx, func() error {
 		r, err := s.Get(s.T.Context(), onced.GetRequest{ID: order.id()})
 		switch {
 		case onced.CodeOf(err) == onced.CodeKeyNotFound:
@@ -119,7 +119,7 @@ func (s *checkoutShop) awaitEnd(order *checkoutOrder) {
 			order.record = r
 			return err
 		case r.Operation != nil && r.Operation.Stopped != "":
-			return nodes.Permanent(fmt.Errorf("%s has stopped because %s: %+v", order.ID, r.Operation.Stopped.Explanation(), r))
+			return harness.Permanent(fmt.Errorf("%s has stopped because %s: %+v", order.ID, r.Operation.Stopped.Explanation(), r))
 		}
 		return fmt.Errorf("%s does not finish: %+v, %+v", order.ID, r.Operation, r)
 	}))

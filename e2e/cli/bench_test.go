@@ -11,19 +11,19 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 func TestBench(t *testing.T) {
 	t.Parallel()
 	nodes, _ := rig.StartThree(t)
-	for _, mode := range load.Modes {
+	for _, mode := range harness.BenchModes {
 		stdout, stderr, code := rig.Invoke(t, []string{"ONCED_NODES=" + nodes}, "bench", "--mode", mode, "--duration", "500ms", "--concurrency", "8", "--output", "json")
-		var r load.Report
+		var r harness.BenchReport
 		if err := json.Unmarshal([]byte(stdout), &r); err != nil || code != rig.ExitDone || r.Wrong != 0 || r.Nodes != 3 {
 			t.Fatalf("%s: exit code %d, %v, %s%s", mode, code, err, stdout, stderr)
 		}
-		if (r.Pairs != nil) == (mode == load.Replays) || (r.Replays != nil) == (mode == load.Pairs) {
+		if (r.Pairs != nil) == (mode == harness.Replays) || (r.Replays != nil) == (mode == harness.Pairs) {
 			t.Errorf("%s: %s", mode, stdout)
 		}
 	}

@@ -19,9 +19,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -34,7 +33,7 @@ type slowLink struct {
 }
 
 // addSlowNode adds a node that the others reach through a slowLink. It does not start the node.
-func addSlowNode(c *rig.Cluster, rate int) *nodes.Node {
+func addSlowNode(c *rig.Cluster, rate int) *harness.Node {
 	c.T.Helper()
 	n, err := c.Add(c.Nodes[0])
 	c.Must(err)
@@ -134,7 +133,7 @@ func (b *bulk) write(_ context.Context, _, i int) error {
 func fillTable(c *rig.Cluster, random bool, bytes int) *bulk {
 	c.T.Helper()
 	b := &bulk{keeper: c.Keeper, prefix: rand.Uint64(), random: random}
-	if r := load.Run(c.T.Context(), load.Options{Callers: 4, Count: bytes / largeBody}, b.write); r.Failed() > 0 {
+	if r := harness.RunLoad(c.T.Context(), harness.LoadOptions{Callers: 4, Count: bytes / largeBody}, b.write); r.Failed() > 0 {
 		c.T.Fatalf("%d writes failed, for example: %v", r.Failed(), r.LastError)
 	}
 	return b
@@ -144,9 +143,9 @@ func fillTable(c *rig.Cluster, random bool, bytes int) *bulk {
 func startLoad(c *rig.Cluster, rate int, form rig.Form) (b *bulk, stop func()) {
 	b = &bulk{keeper: c.Keeper, prefix: rand.Uint64(), small: form.Pick(50, 0)} // A node always keeps its last 64 entries.
 	ctx, cancel := context.WithCancel(c.T.Context())
-	done := make(chan load.Result)
+	done := make(chan harness.LoadResult)
 	go func() {
-		done <- load.Run(ctx, load.Options{Callers: 8, Duration: time.Hour, Rate: float64(rate) / largeBody}, b.write)
+		done <- harness.RunLoad(ctx, harness.LoadOptions{Callers: 8, Duration: time.Hour, Rate: float64(rate) / largeBody}, b.write)
 	}()
 	stop = sync.OnceFunc(func() {
 		cancel()
@@ -161,10 +160,10 @@ func startLoad(c *rig.Cluster, rate int, form rig.Form) (b *bulk, stop func()) {
 }
 
 // verifyOn reads all acknowledged responses from the table of one node.
-func (b *bulk) verifyOn(c *rig.Cluster, n *nodes.Node) {
+func (b *bulk) verifyOn(c *rig.Cluster, n *harness.Node) {
 	c.T.Helper()
 	k := c.Only(n)
-	r := load.Run(c.T.Context(), load.Options{Callers: 4, Count: len(b.keys)}, func(ctx context.Context, _, i int) error {
+	r := harness.RunLoad(c.T.Context(), harness.LoadOptions{Callers: 4, Count: len(b.keys)}, func(ctx context.Context, _, i int) error {
 		got, err := k.Get(ctx, onced.GetRequest{ID: b.id(b.keys[i]), Stale: true})
 		if err == nil && !got.Response.Equal(b.response(b.keys[i])) {
 			err = fmt.Errorf("%s has another response", b.id(b.keys[i]).Key)
@@ -176,7 +175,7 @@ func (b *bulk) verifyOn(c *rig.Cluster, n *nodes.Node) {
 	}
 }
 
-func countInLog(n *nodes.Node, text string) int {
+func countInLog(n *harness.Node, text string) int {
 	log, _ := os.ReadFile(n.Log) // A missing log counts as empty.
 	return strings.Count(string(log), text)
 }
@@ -192,7 +191,7 @@ func testJoinThroughSlowLink(t *testing.T, form rig.Form) {
 	if form == rig.Long {
 		table, link, rate, limit, env = 2200<<20, 20<<20, 12<<20, 8*time.Minute, nil
 	}
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Env = env })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Env = env })
 	c.StartNodes()
 	before := fillTable(c, true, table)
 	if form == rig.Short {
@@ -211,7 +210,7 @@ func testJoinThroughSlowLink(t *testing.T, form rig.Form) {
 // TestNewLeaderDuringCopy suspends the leader during a copy. It must finish the copy after another node has taken over.
 func TestNewLeaderDuringCopy(t *testing.T) {
 	t.Parallel()
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Env = []string{faults.LogBytes(16 << 10)} })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Env = []string{faults.LogBytes(16 << 10)} })
 	before := fillTable(c, true, 4<<20)
 	passSmallEntries(c, c.Nodes...)
 	voters, added := c.Except(), addSlowNode(c, 512<<10)
@@ -228,7 +227,7 @@ func TestNewLeaderDuringCopy(t *testing.T) {
 }
 
 // wantOneCopy waits until a new node is ready, and verifies that it has needed only one copy.
-func wantOneCopy(c *rig.Cluster, n *nodes.Node, limit time.Duration) {
+func wantOneCopy(c *rig.Cluster, n *harness.Node, limit time.Duration) {
 	c.T.Helper()
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(c.T.Context(), limit)
@@ -243,7 +242,7 @@ func wantOneCopy(c *rig.Cluster, n *nodes.Node, limit time.Duration) {
 }
 
 // passSmallEntries writes more entries than a node always keeps, and waits until the nodes have a snapshot of them.
-func passSmallEntries(c *rig.Cluster, list ...*nodes.Node) {
+func passSmallEntries(c *rig.Cluster, list ...*harness.Node) {
 	c.T.Helper()
 	for range 70 {
 		_, err := c.Reserve(c.T.Context(), rig.Reservation(fmt.Sprint("small-", rand.Uint64()), "writer"))
@@ -267,7 +266,7 @@ func passSmallEntries(c *rig.Cluster, list ...*nodes.Node) {
 // while it is still ready.
 func TestCopyOnFullDisk(t *testing.T) {
 	t.Parallel()
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Env = []string{faults.LogBytes(1)} })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Env = []string{faults.LogBytes(1)} })
 	leader := c.Nodes[0]
 	c.Must(os.Mkdir(leader.Data, 0o700))
 	testenv.Root(t, "mounting a small file system", unix.Mount("tmpfs", leader.Data, "tmpfs", 0, "size=256m,mode=700"))
@@ -316,7 +315,7 @@ func TestCopyOnFullDisk(t *testing.T) {
 }
 
 // statusHas returns nil if one of the cluster's problems contains the text.
-func statusHas(t *testing.T, n *nodes.Node, text string) error {
+func statusHas(t *testing.T, n *harness.Node, text string) error {
 	s, err := n.Status(t.Context())
 	if err == nil && !strings.Contains(strings.Join(s.Problems, "\n"), text) {
 		err = fmt.Errorf("the problems %q do not contain %q", s.Problems, text)

@@ -11,13 +11,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestClientWithSilentMajority freezes two nodes. A client that knows all three passes on the refusals of the third at once.
 func TestClientWithSilentMajority(t *testing.T) {
 	t.Parallel()
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Settings["request_timeout"] = "1s" })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Settings["request_timeout"] = "1s" })
 	remaining := c.AwaitLeader()
 	gone := c.Except(remaining)
 	k := c.Client([]string{"http://" + remaining.API, "http://" + gone[0].API, "http://" + gone[1].API}, 0)

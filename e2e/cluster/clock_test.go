@@ -10,8 +10,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // TestWrongClock runs a cluster in which the clock of one node is wrong by an hour. Leases and
@@ -25,7 +25,7 @@ func testWrongClock(t *testing.T, form rig.Form) {
 	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(offset.String(), func(t *testing.T) {
 			t.Parallel()
-			c := rig.StartCluster(t, func(n *nodes.Node) {
+			c := rig.StartCluster(t, func(n *harness.Node) {
 				if n.Name == "n1" {
 					control := faults.Files(n.Data)
 					n.Env = control.Env()
@@ -40,7 +40,7 @@ func testWrongClock(t *testing.T, form rig.Form) {
 			for leaders := range form.Pick(2, 6) {
 				wantDurations(t, c, fmt.Sprint(leaders))
 				leader := c.AwaitLeader()
-				c.Must(leader.Stop(nodes.StopTimeout))
+				c.Must(leader.Stop(harness.StopTimeout))
 				c.AwaitLeader(leader)
 				c.StartNodes(leader)
 			}

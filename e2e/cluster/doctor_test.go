@@ -15,23 +15,23 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // TestDoctor examines a cluster in which n3 has many mistakes, and then stops one node after the other.
 func TestDoctor(t *testing.T) {
 	t.Parallel()
 	secret, control := rig.NewSecret(t), faults.Files(filepath.Join(t.TempDir(), "n3"))
-	gateway := func(match string) nodes.Settings {
-		return nodes.Settings{"addr": "127.0.0.1:0", "upstream": "http://127.0.0.1:1", "account": "single", "routes": []nodes.Settings{{"match": match}}}
+	gateway := func(match string) harness.Settings {
+		return harness.Settings{"addr": "127.0.0.1:0", "upstream": "http://127.0.0.1:1", "account": "single", "routes": []harness.Settings{{"match": match}}}
 	}
-	wrong := nodes.Settings{
+	wrong := harness.Settings{
 		"gateway_secret_file": rig.NewSecret(t), "election_timeout": "500ms", "request_timeout": "9s", "max_request_bytes": "2MiB",
 		"max_response_bytes": "2MiB", "tenant_rate": 5, "tenant_burst": 5, "tenant_max_keys": 5,
 	}
-	c := rig.NewCluster(t, 3, func(n *nodes.Node) {
-		n.Settings = nodes.Settings{"cluster_secret_file": secret, "gateway": gateway("POST /pay")}
+	c := rig.NewCluster(t, 3, func(n *harness.Node) {
+		n.Settings = harness.Settings{"cluster_secret_file": secret, "gateway": gateway("POST /pay")}
 		if n.Name == "n3" {
 			maps.Copy(n.Settings, wrong)
 			n.Settings["gateway"], n.Settings["backup_dir"], n.Env = gateway("POST /other"), t.TempDir(), control.Env()
@@ -83,7 +83,7 @@ func TestDoctor(t *testing.T) {
 func TestDoctorBeforeTheClusterForms(t *testing.T) {
 	t.Parallel()
 	secret := rig.NewSecret(t)
-	c := rig.NewCluster(t, 3, func(n *nodes.Node) { n.Settings["cluster_secret_file"] = secret })
+	c := rig.NewCluster(t, 3, func(n *harness.Node) { n.Settings["cluster_secret_file"] = secret })
 	c.Nodes[2].Settings["cluster_secret_file"] = rig.NewSecret(t)
 	c.Must(c.Start())
 	for _, n := range c.Nodes {

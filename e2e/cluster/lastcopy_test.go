@@ -12,8 +12,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // TestLastCopy lets one node fall behind, kills the leader right after a charge, and reverts the disk of the third node.
@@ -25,10 +25,10 @@ func TestLastCopy(t *testing.T) {
 		t.Run(variant, func(t *testing.T) {
 			t.Parallel()
 			upstream := rig.NewUpstream(t)
-			c := rig.StartCluster(t, func(n *nodes.Node) {
-				n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, upstream.URL, nodes.Settings{"match": "POST /{path}"})
+			c := rig.StartCluster(t, func(n *harness.Node) {
+				n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, upstream.URL, harness.Settings{"match": "POST /{path}"})
 			})
-			pay := func(n *nodes.Node, path string) {
+			pay := func(n *harness.Node, path string) {
 				t.Helper()
 				if r, err := rig.Retry(t.Context(), func() rig.Reply { return rig.Charge(n.Gateway, path) }); err != nil || r.Status != 201 {
 					t.Fatalf("charging %s: %s, %v", path, r, err)
@@ -72,7 +72,7 @@ func TestLastCopy(t *testing.T) {
 				rig.Eventually(t, func() error {
 					s, err := behind.Status(t.Context())
 					if s.Health == onced.Healthy {
-						return nodes.Permanent(fmt.Errorf("the cluster is healthy without the keys %v", lost))
+						return harness.Permanent(fmt.Errorf("the cluster is healthy without the keys %v", lost))
 					}
 					if err != nil || !strings.Contains(strings.Join(s.Problems, "\n"), last.Name+" has stopped replicating") ||
 						slices.ContainsFunc(s.Members, onced.Member.Down) {
@@ -120,7 +120,7 @@ func TestLastCopy(t *testing.T) {
 }
 
 // compactLogs writes until the logs of the nodes no longer have their current entries.
-func compactLogs(c *rig.Cluster, list ...*nodes.Node) {
+func compactLogs(c *rig.Cluster, list ...*harness.Node) {
 	c.T.Helper()
 	before, err := c.AwaitLeader().Status(c.T.Context())
 	c.Must(err)

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -38,7 +38,7 @@ type limitCase struct {
 
 // cappedNode is a node with the default limits, a gateway, and a Redis port. It and its commands run under the memory cap.
 type cappedNode struct {
-	*nodes.Node
+	*harness.Node
 	cluster *rig.Cluster
 	program string
 	refused atomic.Int64 // executions of requests that the gateway must refuse
@@ -54,12 +54,12 @@ func TestInputPastLimits(t *testing.T) {
 	n := &cappedNode{program: testenv.Capped(t, plain)}
 	service := httptest.NewServer(n)
 	defer service.Close()
-	n.cluster = rig.NewCluster(t, 1, func(node *nodes.Node) {
+	n.cluster = rig.NewCluster(t, 1, func(node *harness.Node) {
 		n.Node, node.Binary, node.Settings["redis_addr"] = node, n.program, node.Redis
-		node.Settings["gateway"] = nodes.Settings{
+		node.Settings["gateway"] = harness.Settings{
 			"addr": node.Gateway, "upstream": service.URL, "account": "single", "body_timeout": "1m",
 			"max_body_memory": "128MiB", // what one account gets by default
-			"routes": []nodes.Settings{
+			"routes": []harness.Settings{
 				{"match": "POST /refused"}, {"match": "POST /shop.Shop/Refused"}, {"match": "POST /accepted/{shape}", "wait": "1m"},
 				{"match": "POST /form", "key_from": []string{"form:id"}}, {"match": "POST /json", "key_from": []string{"body:/id"}},
 			},

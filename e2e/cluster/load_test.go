@@ -11,8 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestDuplicates sends many requests for the same keys to all nodes at the same time.
@@ -36,13 +35,13 @@ func testDuplicates(t *testing.T, form rig.Form) {
 				}
 				return err
 			}
-			r := load.Run(t.Context(), load.Options{Callers: 200, Count: 200}, reserve)
+			r := harness.RunLoad(t.Context(), harness.LoadOptions{Callers: 200, Count: 200}, reserve)
 			if len(granted) != 1 || r.Errors["request_in_progress"] != 199 {
 				t.Fatalf("%d reservations, errors %v", len(granted), r.Errors)
 			}
 			_, err := c.Complete(t.Context(), onced.CompleteRequest{ID: rig.ID(key), Token: granted[0].Token, Response: rig.Response(i)})
 			c.Must(err)
-			if r := load.Run(t.Context(), load.Options{Callers: 50, Count: 50}, reserve); r.Failed() > 0 || len(granted) != 1 {
+			if r := harness.RunLoad(t.Context(), harness.LoadOptions{Callers: 50, Count: 50}, reserve); r.Failed() > 0 || len(granted) != 1 {
 				t.Errorf("after the completion, there are %d reservations, errors %v", len(granted), r.Errors)
 			}
 		}
@@ -91,7 +90,7 @@ func repeatUntilReserved(t *testing.T, c *rig.Cluster, key string) {
 // this tenant and of another one, can still renew and complete them.
 func TestFloodingTenant(t *testing.T) {
 	t.Parallel()
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Settings["tenant_rate"], n.Settings["tenant_burst"] = 100, 300 })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Settings["tenant_rate"], n.Settings["tenant_burst"] = 100, 300 })
 	held := func(tenant string, i int) onced.ID {
 		return onced.ID{Tenant: tenant, Key: onced.Key(fmt.Sprintf("held-%d", i))}
 	}
@@ -107,9 +106,9 @@ func TestFloodingTenant(t *testing.T) {
 	defer stop()
 	limited := make(chan struct{})
 	signal := sync.OnceFunc(func() { close(limited) })
-	done := make(chan load.Result, 1)
+	done := make(chan harness.LoadResult, 1)
 	go func() {
-		done <- load.Run(ctx, load.Options{Callers: 24, Duration: time.Hour}, func(ctx context.Context, caller, i int) error {
+		done <- harness.RunLoad(ctx, harness.LoadOptions{Callers: 24, Duration: time.Hour}, func(ctx context.Context, caller, i int) error {
 			_, err := c.Reserve(ctx, onced.ReserveRequest{ID: onced.ID{Tenant: "loud", Key: onced.Key(fmt.Sprintf("flood-%d", i))}, Fingerprint: "f"})
 			if onced.CodeOf(err) == onced.CodeRateLimited {
 				signal()

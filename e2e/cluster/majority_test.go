@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestNoMajority takes two of three nodes away. The remaining node refuses everything that needs a
@@ -25,9 +25,9 @@ func TestNoMajority(t *testing.T) {
 
 func testNoMajority(t *testing.T, form rig.Form) {
 	upstream := rig.NewUpstream(t)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		n.Settings["request_timeout"] = "1s"
-		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, upstream.URL, nodes.Settings{"match": "POST /{path}"})
+		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, upstream.URL, harness.Settings{"match": "POST /{path}"})
 	})
 	for i, variant := range []struct {
 		killed, leaderRemains bool
@@ -87,7 +87,7 @@ func testNoMajority(t *testing.T, form rig.Form) {
 				t.Errorf("the gateway did not replay the charge: %s", r)
 			}
 
-			back := func(n *nodes.Node) {
+			back := func(n *harness.Node) {
 				if variant.killed {
 					c.Must(n.Start())
 				} else {

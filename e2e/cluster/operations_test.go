@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // waitVoters waits until these nodes are the voters of the cluster.
@@ -49,7 +49,7 @@ func TestMembers(t *testing.T) {
 	waitVoters(c, "n1", "n2", "n3", "n4")
 	leader := c.AwaitLeader()
 	follower := c.Except(leader, n4)[0]
-	for _, removed := range []*nodes.Node{follower, leader} {
+	for _, removed := range []*harness.Node{follower, leader} {
 		rig.Run(t, "members", "remove", "--nodes", urls, "--reason", "retired", removed.Name).Want(t, 0, removed.Name)
 		rig.WantExit(t, &removed.Process, 2, removed.Name, "was removed from cluster")
 		c.Nodes = c.Except(removed)
@@ -181,7 +181,7 @@ func TestRecover(t *testing.T) {
 	rig.Run(t, append(recovery, status.ClusterID)...).Want(t, 0, survivor.Name)
 
 	lost := c.Nodes[0]
-	c.Nodes = []*nodes.Node{survivor}
+	c.Nodes = []*harness.Node{survivor}
 	c.StartNodes()
 	c.Keeper = c.Client(c.URLs(), 0)
 	c.Must(lost.Start()) // a lost node that returns must not disturb the new cluster

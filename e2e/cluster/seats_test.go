@@ -16,7 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -31,8 +31,8 @@ type seats struct {
 func startSeats(t *testing.T, count int) *seats {
 	t.Helper()
 	s := &seats{service: rig.NewUpstream(t), binary: rig.Binary}
-	s.Cluster = rig.NewCluster(t, count, func(n *nodes.Node) {
-		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, s.service.URL, nodes.Settings{"match": "POST /pay/{id}"})
+	s.Cluster = rig.NewCluster(t, count, func(n *harness.Node) {
+		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, s.service.URL, harness.Settings{"match": "POST /pay/{id}"})
 	})
 	if os.Getenv("ONCED_BINARY") != "" {
 		var err error
@@ -48,8 +48,8 @@ func startSeats(t *testing.T, count int) *seats {
 }
 
 // write writes the settings of a node, and returns their path.
-func (s *seats) write(n *nodes.Node) string {
-	all := nodes.Settings{"node_id": n.Name, "data_dir": n.Data, "http_addr": n.API, "cluster_addr": n.Peer, "no_auth": true}
+func (s *seats) write(n *harness.Node) string {
+	all := harness.Settings{"node_id": n.Name, "data_dir": n.Data, "http_addr": n.API, "cluster_addr": n.Peer, "no_auth": true}
 	if members := s.members(); n.Join != "" {
 		all["join"] = n.Join
 	} else if len(members) > 1 && n.Settings["alone"] == nil {
@@ -70,7 +70,7 @@ func (s *seats) write(n *nodes.Node) string {
 	return n.Data + ".yaml"
 }
 
-func advertised(n *nodes.Node) string {
+func advertised(n *harness.Node) string {
 	if addr, ok := n.Settings["cluster_advertise"].(string); ok {
 		return addr
 	}
@@ -78,7 +78,7 @@ func advertised(n *nodes.Node) string {
 }
 
 // members returns the nodes in peers.
-func (s *seats) members() (list []*nodes.Node) {
+func (s *seats) members() (list []*harness.Node) {
 	for _, n := range s.Nodes {
 		if filepath.Base(n.Data) == n.Name && n.Join == "" {
 			list = append(list, n)
@@ -87,20 +87,20 @@ func (s *seats) members() (list []*nodes.Node) {
 	return list
 }
 
-func (s *seats) launch(list ...*nodes.Node) {
+func (s *seats) launch(list ...*harness.Node) {
 	for _, n := range list {
 		n.Args = []string{s.binary, "serve", "--config", s.write(n)}
 		s.Must(n.Process.Start())
 	}
 }
 
-func (s *seats) start(list ...*nodes.Node) {
+func (s *seats) start(list ...*harness.Node) {
 	s.T.Helper()
 	s.launch(list...)
 	for _, n := range list {
 		rig.Eventually(s.T, func() error {
 			if !n.Running() {
-				return nodes.Permanent(errors.New(n.LogTail(1)))
+				return harness.Permanent(errors.New(n.LogTail(1)))
 			}
 			return n.Get(s.T.Context(), "/readyz", nil)
 		})
@@ -108,22 +108,22 @@ func (s *seats) start(list ...*nodes.Node) {
 }
 
 func (s *seats) command(args ...string) rig.Output {
-	p := &nodes.Process{Args: append([]string{s.binary}, args...), Log: filepath.Join(s.T.TempDir(), "log")}
+	p := &harness.Process{Args: append([]string{s.binary}, args...), Log: filepath.Join(s.T.TempDir(), "log")}
 	s.Must(p.Start())
 	code := p.ExitCode()
 	return rig.Output{Text: p.LogTail(100), Code: code}
 }
 
-func (s *seats) move(n *nodes.Node) rig.Output { return s.command("move", "--config", s.write(n)) }
+func (s *seats) move(n *harness.Node) rig.Output { return s.command("move", "--config", s.write(n)) }
 
 func (s *seats) freeAddr() string {
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	s.Must(err)
 	return addr
 }
 
 // clone returns a node with other ports and a copy of the data directory of n, which must be stopped.
-func (s *seats) clone(n *nodes.Node) *nodes.Node {
+func (s *seats) clone(n *harness.Node) *harness.Node {
 	c, err := s.Add(n)
 	s.Must(err)
 	c.Name, c.Join = n.Name, ""
@@ -132,7 +132,7 @@ func (s *seats) clone(n *nodes.Node) *nodes.Node {
 }
 
 // pay sends a payment until it is accepted, and checks that the service has executed it once.
-func (s *seats) pay(n *nodes.Node, key string) {
+func (s *seats) pay(n *harness.Node, key string) {
 	s.T.Helper()
 	rig.Eventually(s.T, func() error {
 		if r := rig.Charge(n.Gateway, "/pay/"+key); r.Status != http.StatusCreated {
@@ -161,7 +161,7 @@ func (s *seats) waitStatus(flag string, texts ...string) (o rig.Output) {
 }
 
 // waitMoved waits until the cluster is healthy and has stored the nodes' addresses, and then pays.
-func (s *seats) waitMoved(key string, list ...*nodes.Node) {
+func (s *seats) waitMoved(key string, list ...*harness.Node) {
 	s.T.Helper()
 	texts := []string{"healthy\n", s.id}
 	for _, n := range list {
@@ -266,7 +266,7 @@ func TestClonedMember(t *testing.T) {
 	s.start(n3)
 	s.pay(n3, "second")
 	s.waitStatus(all, "healthy\n")
-	for _, n := range []*nodes.Node{n1, n2, n3} {
+	for _, n := range []*harness.Node{n1, n2, n3} {
 		if strings.Contains(n.LogTail(10000), string(onced.FindingCopiedNode)) {
 			t.Errorf("%s has taken a restart for a copy", n.Name)
 		}
@@ -304,7 +304,7 @@ func TestCloneTakesNoSeat(t *testing.T) {
 	rig.Eventually(t, func() error {
 		if clone.Get(t.Context(), "/readyz", nil) == nil {
 			s.pay(clone, "third")
-			return nodes.Permanent(errors.New("the clone has taken the seat"))
+			return harness.Permanent(errors.New("the clone has taken the seat"))
 		}
 		if n1.Get(t.Context(), "/healthz", nil) != nil || strings.Count(clone.LogTail(10000), "entering candidate state") < 4 {
 			return errors.New("the clone has not lost three elections yet")

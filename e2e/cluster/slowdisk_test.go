@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -27,14 +27,14 @@ type diskCluster struct {
 
 func startDiskCluster(t *testing.T) diskCluster {
 	service := rig.NewUpstream(t)
-	return diskCluster{rig.StartCluster(t, func(n *nodes.Node) {
+	return diskCluster{rig.StartCluster(t, func(n *harness.Node) {
 		n.Env = faults.Files(n.Data).Env()
-		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, service.URL, nodes.Settings{"match": "POST /{path}"})
+		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, service.URL, harness.Settings{"match": "POST /{path}"})
 	}), service}
 }
 
 // pay sends one charge to each of the nodes at once. Each must succeed at the first attempt, and run once.
-func (s diskCluster) pay(order string, through ...*nodes.Node) {
+func (s diskCluster) pay(order string, through ...*harness.Node) {
 	s.T.Helper()
 	var charges sync.WaitGroup
 	for _, n := range through {
@@ -60,7 +60,7 @@ func (s diskCluster) waitForStatus(code int, text string) {
 	})
 }
 
-func (s diskCluster) term(n *nodes.Node) uint64 {
+func (s diskCluster) term(n *harness.Node) uint64 {
 	s.T.Helper()
 	status, err := n.Status(s.T.Context())
 	s.Must(err)
@@ -101,10 +101,10 @@ func TestSlowLeader(t *testing.T) {
 func TestSlowMajority(t *testing.T) {
 	t.Parallel()
 	const delay = 550 * time.Millisecond // longer than the election timeout
-	for name, choose := range map[string]func(leader *nodes.Node, followers []*nodes.Node) (slow, down []*nodes.Node){
-		"leader":   func(l *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return []*nodes.Node{l}, f[:1] },
-		"follower": func(_ *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return f[1:], f[:1] },
-		"all":      func(l *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return append(f, l), nil },
+	for name, choose := range map[string]func(leader *harness.Node, followers []*harness.Node) (slow, down []*harness.Node){
+		"leader":   func(l *harness.Node, f []*harness.Node) (_, _ []*harness.Node) { return []*harness.Node{l}, f[:1] },
+		"follower": func(_ *harness.Node, f []*harness.Node) (_, _ []*harness.Node) { return f[1:], f[:1] },
+		"all":      func(l *harness.Node, f []*harness.Node) (_, _ []*harness.Node) { return append(f, l), nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -144,7 +144,7 @@ func TestSlowMajority(t *testing.T) {
 
 // delaySyncs delays each sync of a running node in the kernel's interface. Unlike faults.Files, that includes the syncs
 // of Raft's term and vote.
-func delaySyncs(t *testing.T, n *nodes.Node, delay time.Duration) {
+func delaySyncs(t *testing.T, n *harness.Node, delay time.Duration) {
 	t.Helper()
 	strace := exec.Command("strace", "-f", "-o", os.DevNull, "-p", fmt.Sprint(n.PID()), "-e", "trace=fsync,fdatasync",
 		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%d", delay.Microseconds()))

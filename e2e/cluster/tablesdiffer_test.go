@@ -13,9 +13,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 )
 
 const tablesDifferMetric = `onced_finding{kind="tables_differ"}`
@@ -23,7 +23,7 @@ const tablesDifferMetric = `onced_finding{kind="tables_differ"}`
 // TestTablesDiffer damages the leader's table, and follows an operator from the comparison to the end of the incident.
 func TestTablesDiffer(t *testing.T) {
 	t.Parallel()
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Env = faults.Files(n.Data).Env() })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Env = faults.Files(n.Data).Env() })
 	var damage faults.Damage
 	written := []rig.Written{rig.Complete(c, "intact", 2)}
 	for i := range 10 {
@@ -74,7 +74,7 @@ func TestTablesDiffer(t *testing.T) {
 }
 
 // wantDifferences verifies that the JSON of the comparison names the damaged keys, and what each node holds.
-func wantDifferences(t *testing.T, c *rig.Cluster, wrong *nodes.Node) {
+func wantDifferences(t *testing.T, c *rig.Cluster, wrong *harness.Node) {
 	t.Helper()
 	stdout, stderr, code := rig.Invoke(t, nil, "compare", "--output", "json", "--nodes", strings.Join(c.URLs(), ","))
 	lines := strings.Split(strings.TrimSpace(stdout), "\n")
@@ -100,7 +100,7 @@ func wantDifferences(t *testing.T, c *rig.Cluster, wrong *nodes.Node) {
 
 // retryUntilOutvoted retries a lost key on the wrong node, and then completes new keys there until it stops. It returns the
 // keys that the node has acknowledged.
-func retryUntilOutvoted(t *testing.T, c *rig.Cluster, wrong *nodes.Node) (acknowledged []string) {
+func retryUntilOutvoted(t *testing.T, c *rig.Cluster, wrong *harness.Node) (acknowledged []string) {
 	t.Helper()
 	k := c.Only(wrong)
 	_, retryErr := k.Reserve(t.Context(), rig.Reservation("lost-0", "retry")) // The node can stop before it responds.

@@ -9,10 +9,10 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/onced/onced/internal/verdict"
+	"github.com/onced/onced/lab/testenv"
 )
 
-func TestMain(m *testing.M) { verdict.Run(m, nil) }
+func TestMain(m *testing.M) { testenv.RunWithVerdict(m, nil) }
 
 // run runs a shell command in the repository's root and returns its output.
 func run(t *testing.T, command string) string {

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -62,7 +61,7 @@ func TestContainers(t *testing.T) {
 	run(t, "docker network create --subnet "+strings.TrimSpace(subnet)+" "+os.Getenv("COMPOSE_PROJECT_NAME")+"_other")
 	run(t, "scripts/compose-up --no-build")
 	if slices.ContainsFunc(ipAddresses(t), func(address string) bool { return slices.Contains(addresses, address) }) {
-		verdict.Inconclusive(t, "the restart must change every IP address, but Docker has reused one of %q", addresses)
+		testenv.Inconclusive(t, "the restart must change every IP address, but Docker has reused one of %q", addresses)
 	}
 	for _, p := range []*payments{killed, updated} {
 		p.replay(t)

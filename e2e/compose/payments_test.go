@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 var members = []string{"n1", "n2", "n3"}
@@ -176,7 +176,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

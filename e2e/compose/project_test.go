@@ -17,7 +17,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // project runs the services of docker-compose.yml as processes. It changes only paths and
@@ -32,9 +32,9 @@ type project struct {
 	repo      fs.FS
 	binary    string
 	dir       string
-	addrs     map[string]string         // by SERVICE:PORT
-	processes map[string]*nodes.Process // by service; nil while a service waits for its dependencies
-	copies    map[string][]string       // the files in each copy of a read-only volume
+	addrs     map[string]string           // by SERVICE:PORT
+	processes map[string]*harness.Process // by service; nil while a service waits for its dependencies
+	copies    map[string][]string         // the files in each copy of a read-only volume
 }
 
 // newProject reads docker-compose.yml with the variables of this process.
@@ -45,7 +45,7 @@ func newProject(t *testing.T, repo fs.FS, binary string) (*project, error) {
 	}
 	p := &project{
 		composeFile: file, repo: repo, binary: binary, dir: t.TempDir(),
-		addrs: map[string]string{}, processes: map[string]*nodes.Process{}, copies: map[string][]string{},
+		addrs: map[string]string{}, processes: map[string]*harness.Process{}, copies: map[string][]string{},
 	}
 	for name, s := range p.Services {
 		for _, port := range s.Ports {
@@ -130,7 +130,7 @@ func (p *project) start(name string) error {
 }
 
 // waitSuccess waits until a process has ended, and returns an error unless it has succeeded.
-func waitSuccess(process *nodes.Process) error {
+func waitSuccess(process *harness.Process) error {
 	select {
 	case <-process.Done():
 	case <-time.After(time.Minute):
@@ -172,7 +172,7 @@ func (p *project) waitHealthy(name string) error {
 
 // process returns a process that runs a command in the place of a service's container. Only a
 // health check may use loopback, which reaches its own container.
-func (p *project) process(name string, command []string, isHealthCheck bool) (*nodes.Process, error) {
+func (p *project) process(name string, command []string, isHealthCheck bool) (*harness.Process, error) {
 	s := p.Services[name]
 	if len(command) == 0 || command[0] != s.image.program {
 		return nil, fmt.Errorf("%q does not run %s, the only program of the image", command, s.image.program)
@@ -181,7 +181,7 @@ func (p *project) process(name string, command []string, isHealthCheck bool) (*n
 	if err != nil { // The directory is part of the image.
 		workdir = p.dir
 	}
-	process := &nodes.Process{
+	process := &harness.Process{
 		Args: []string{"bash", "-c", `cd "$0" && exec "$@"`, workdir, p.binary},
 		Log:  filepath.Join(p.dir, name+".log"),
 	}
@@ -236,7 +236,7 @@ func (p *project) addr(name, addr string) (_ string, err error) {
 	}
 	addr = host + ":" + port
 	if p.addrs[addr] == "" {
-		p.addrs[addr], err = nodes.FreeAddr()
+		p.addrs[addr], err = harness.FreeAddr()
 	}
 	return p.addrs[addr], err
 }

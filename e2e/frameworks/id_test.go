@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // idScenarios use the routes whose key is the field "id" of the body.
@@ -175,7 +175,7 @@ func randomKeys(o order) {
 		if seen[id] {
 			continue
 		}
-		s, keyed := ways[len(seen)%len(ways)].with("id", id), order{o.T, o.service, string(derived.Plain(id))}
+		s, keyed := ways[len(seen)%len(ways)].with("id", id), order{o.T, o.service, string(stored.PlainID(id))}
 		seen[id] = true
 		keyed.wantReceipt(o.submit(s), 1, false)
 		keyed.wantReceipt(o.submit(s), 1, true)

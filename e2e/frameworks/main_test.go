@@ -11,8 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/internal/verdict"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -23,8 +22,8 @@ const timeout = 60 * time.Second
 const root = "../.."
 
 var (
-	scratch string         // a directory for everything that the tests share
-	single  *nodes.Cluster // see sharedNode
+	scratch string           // a directory for everything that the tests share
+	single  *harness.Cluster // see sharedNode
 )
 
 func TestMain(m *testing.M) {
@@ -32,7 +31,7 @@ func TestMain(m *testing.M) {
 	if scratch, err = os.MkdirTemp("", "onced-frameworks-"); err != nil {
 		panic(err)
 	}
-	verdict.Run(m, func() {
+	testenv.RunWithVerdict(m, func() {
 		if single != nil {
 			single.Kill()
 		}
@@ -56,12 +55,12 @@ func sharedNode(t *testing.T) string {
 }
 
 // startCluster starts the nodes, and waits until they are ready.
-func startCluster(dir string, count int) (*nodes.Cluster, error) {
+func startCluster(dir string, count int) (*harness.Cluster, error) {
 	path, err := binary()
 	if err != nil {
 		return nil, err
 	}
-	c, err := nodes.New(nodes.Options{Binary: path, Dir: dir, Count: count})
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: path, Dir: dir, Count: count})
 	if err != nil {
 		return nil, err
 	}
@@ -95,5 +94,5 @@ func eventually(t *testing.T, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	must(t, nodes.Poll(ctx, check))
+	must(t, harness.Poll(ctx, check))
 }

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -83,7 +83,7 @@ func (c callers) wantLog(texts ...string) {
 	}
 }
 
-func ownCluster(t *testing.T, count int) *nodes.Cluster {
+func ownCluster(t *testing.T, count int) *harness.Cluster {
 	t.Helper()
 	c, err := startCluster(t.TempDir(), count)
 	if c != nil {
@@ -93,7 +93,7 @@ func ownCluster(t *testing.T, count int) *nodes.Cluster {
 	return c
 }
 
-func clusterIDOf(t *testing.T, n *nodes.Node) string {
+func clusterIDOf(t *testing.T, n *harness.Node) string {
 	t.Helper()
 	s, err := n.Status(t.Context())
 	must(t, err)
@@ -101,7 +101,7 @@ func clusterIDOf(t *testing.T, n *nodes.Node) string {
 }
 
 // startAlone starts a stopped node without its peers, and waits until it is ready.
-func startAlone(t *testing.T, c *nodes.Cluster, n *nodes.Node) {
+func startAlone(t *testing.T, c *harness.Cluster, n *harness.Node) {
 	t.Helper()
 	n.Settings["peers"] = ""
 	must(t, n.Start())
@@ -111,7 +111,7 @@ func startAlone(t *testing.T, c *nodes.Cluster, n *nodes.Node) {
 }
 
 // rebuild replaces a node with a cluster of its own at the same address.
-func rebuild(t *testing.T, c *nodes.Cluster, n *nodes.Node) {
+func rebuild(t *testing.T, c *harness.Cluster, n *harness.Node) {
 	t.Helper()
 	n.Kill()
 	must(t, os.RemoveAll(n.Data))
@@ -244,7 +244,7 @@ func TestStrayNodeBehindBalancer(t *testing.T) {
 			c, dir := ownCluster(t, 3), t.TempDir()
 			stray := c.Nodes[0]
 			rebuild(t, c, stray)
-			addr, err := nodes.FreeAddr()
+			addr, err := harness.FreeAddr()
 			must(t, err)
 			servers := ""
 			for _, n := range c.Nodes {
@@ -252,7 +252,7 @@ func TestStrayNodeBehindBalancer(t *testing.T) {
 			}
 			file := filepath.Join(dir, "config")
 			must(t, os.WriteFile(file, fmt.Appendf(nil, b.config, dir, addr, servers), 0o600))
-			balancer := &nodes.Process{Args: slices.Concat([]string{program}, b.args, []string{file}), Log: file + ".log"}
+			balancer := &harness.Process{Args: slices.Concat([]string{program}, b.args, []string{file}), Log: file + ".log"}
 			must(t, balancer.Start())
 			t.Cleanup(balancer.Kill)
 

@@ -16,8 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // testOrders sends each order three times, in random order, while the leader is killed and the service is deployed
@@ -47,7 +46,7 @@ func testOrders(t *testing.T, rounds, orders int) {
 type shop struct {
 	*testing.T
 	framework framework
-	cluster   *nodes.Cluster
+	cluster   *harness.Cluster
 	provider  *provider
 	current   atomic.Pointer[service] // gets the next request
 	requests  atomic.Int64
@@ -69,7 +68,7 @@ func (s *shop) round(round, orders int) {
 	old, next := s.current.Load(), s.deploy(round+1)
 	key := func(order int) string { return fmt.Sprintf("%s-%d-%d", s.framework.name, round, order) }
 	sent := rand.New(rand.NewPCG(uint64(round), 0)).Perm(3 * orders)
-	result := load.Run(ctx, load.Options{Callers: 16, Count: len(sent)}, func(ctx context.Context, _, i int) error {
+	result := harness.RunLoad(ctx, harness.LoadOptions{Callers: 16, Count: len(sent)}, func(ctx context.Context, _, i int) error {
 		switch i {
 		case len(sent) / 3:
 			leader.Kill()
@@ -113,7 +112,7 @@ func (s *shop) pay(ctx context.Context, key string, impatient bool) error {
 		case got.err == nil && got.status != http.StatusServiceUnavailable && got.fields.Code != "request_in_progress":
 			return fmt.Errorf("%s has the charges %v, and got %s", key, ids, got)
 		}
-		if load.Sleep(ctx, 50*time.Millisecond) != nil {
+		if harness.Sleep(ctx, 50*time.Millisecond) != nil {
 			return fmt.Errorf("%s has no result: %s", key, got)
 		}
 	}

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/verdict"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/seeds"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -94,7 +94,7 @@ func (s *sale) planOf(order string) plan {
 func (s *sale) act(w http.ResponseWriter, r *http.Request) {
 	order, key := r.FormValue("ledger"), r.FormValue("key")
 	p := s.planOf(order)
-	if load.Sleep(r.Context(), p.latency) != nil {
+	if harness.Sleep(r.Context(), p.latency) != nil {
 		s.count("interrupted: before the bank")
 		return
 	}
@@ -109,7 +109,7 @@ func (s *sale) act(w http.ResponseWriter, r *http.Request) {
 			time.AfterFunc(20*p.latency, func() { s.end3DS(order, key, card == len(p.cards)-1) })
 		}
 	})
-	if load.Sleep(r.Context(), p.latency) != nil {
+	if harness.Sleep(r.Context(), p.latency) != nil {
 		s.count("interrupted: after the bank, order " + a.leaves)
 	}
 	_ = json.NewEncoder(w).Encode(a) // fails only if the service was killed
@@ -127,7 +127,7 @@ func (s *sale) end3DS(order, key string, passes bool) {
 // lookUp delays its response, so that the order can change after it was read.
 func (s *sale) lookUp(w http.ResponseWriter, r *http.Request) {
 	s.bank.lookUp(w, r) // net/http buffers the response.
-	if load.Sleep(r.Context(), s.planOf(r.PathValue("order")).latency/2) != nil {
+	if harness.Sleep(r.Context(), s.planOf(r.PathValue("order")).latency/2) != nil {
 		s.count("interrupted: during the lookup")
 	}
 }
@@ -219,7 +219,7 @@ func (s *sale) await(what string, want int, number func() int) {
 // buy pays an order from three tabs. One is closed after its first request. The others take a new key after each failure.
 func (s *sale) buy(ctx context.Context, order string, delay time.Duration) {
 	defer s.finished.Add(1)
-	if load.Sleep(ctx, delay) != nil {
+	if harness.Sleep(ctx, delay) != nil {
 		return
 	}
 	var keys atomic.Int64
@@ -250,7 +250,7 @@ func (s *sale) follow(ctx context.Context, order string, key int) reply {
 		got := s.click(ctx, order, key)
 		repeats := got.fields.Retry == "same_key" || slices.Contains([]string{"no response", "429", "500"}, got.summary())
 		seconds, _ := strconv.Atoi(got.header.Get("Retry-After")) // 0 without the header
-		if !repeats || load.Sleep(ctx, time.Duration(max(seconds, min(try, 3)))*time.Second) != nil {
+		if !repeats || harness.Sleep(ctx, time.Duration(max(seconds, min(try, 3)))*time.Second) != nil {
 			return got
 		}
 	}
@@ -282,7 +282,7 @@ func (s *sale) revisit() {
 		}
 	}
 	s.Log("sending one more key for each order")
-	result := load.Run(s.Context(), load.Options{Callers: 32, Count: saleOrders}, func(ctx context.Context, _, i int) error {
+	result := harness.RunLoad(s.Context(), harness.LoadOptions{Callers: 32, Count: saleOrders}, func(ctx context.Context, _, i int) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		const unusedKey = 999
@@ -315,7 +315,7 @@ func (s *sale) verify() {
 	defer s.mu.Unlock()
 	for _, when := range []string{"before the bank", "after the bank, order paid", "during the lookup"} {
 		if s.counts["interrupted: "+when] == 0 {
-			verdict.Inconclusive(s.T, "no kill has interrupted a request at this point: %s", when)
+			testenv.Inconclusive(s.T, "no kill has interrupted a request at this point: %s", when)
 		}
 	}
 }

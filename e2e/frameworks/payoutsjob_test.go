@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // lightJVM has the options with which a short-lived JVM needs the least CPU time.
@@ -90,7 +90,7 @@ func (d *payday) startWorker(name, clusterID string) *worker {
 	}()
 	d.Cleanup(func() {
 		if w.kill(); d.Failed() {
-			d.Logf("the log of worker %s ends with:\n%s", name, (&nodes.Process{Log: w.log}).LogTail(15))
+			d.Logf("the log of worker %s ends with:\n%s", name, (&harness.Process{Log: w.log}).LogTail(15))
 		}
 	})
 	return w
@@ -133,7 +133,7 @@ func (w *worker) awaitResults() (last string) {
 	eventually(w.T, func() error {
 		select {
 		case <-w.done:
-			return nodes.Permanent(errors.New("a worker has ended early"))
+			return harness.Permanent(errors.New("a worker has ended early"))
 		default:
 		}
 		results := w.logged(resultLine)

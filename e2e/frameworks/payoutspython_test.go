@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/internal/verdict"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // rivals are a Java worker and a handler of FastAPI, which pay the same orders with different keys.
@@ -160,7 +160,7 @@ func (r rivals) needCloseRaces() {
 	defer r.mu.Unlock()
 	for _, event := range []string{"one charge, by Java", "one charge, by Python", "Python first got " + orderBusy} {
 		if r.counts["free race: "+event] == 0 {
-			verdict.Inconclusive(r.T, "no free race had this result: %s", event)
+			testenv.Inconclusive(r.T, "no free race had this result: %s", event)
 		}
 	}
 }

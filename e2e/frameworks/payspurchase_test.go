@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // purchase sends the requests for one order, and checks the results. Its methods take short names for the keys.
@@ -163,7 +163,7 @@ func (p *purchase) wantWaited(since time.Time) {
 	}
 }
 
-func (p *purchase) wantLog(of *nodes.Process, text string) {
+func (p *purchase) wantLog(of *harness.Process, text string) {
 	p.Helper()
 	eventually(p.T, func() error {
 		log, err := os.ReadFile(of.Log)

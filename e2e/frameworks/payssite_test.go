@@ -19,7 +19,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // These limits allow for a busy machine. Many orders wait for them at the same time, so they cost little.
@@ -63,19 +63,19 @@ func (r payRoute) withDefaults() payRoute {
 }
 
 // forGateway returns the same route in the settings of a gateway.
-func (r payRoute) forGateway(name string) nodes.Settings {
-	s := nodes.Settings{
+func (r payRoute) forGateway(name string) harness.Settings {
+	s := harness.Settings{
 		"match": "POST /" + name + "/{shop}/{order}", "mode": r.Mode, "retention": fmt.Sprint(r.Retention, "s"),
 		"timeout": payTimeout.String(), "lease": fmt.Sprint(payLease, "s"),
 	}
 	switch {
 	case r.ByShop:
-		s["pays"] = nodes.Settings{"order": []string{"path:shop", "path:order"}, "lookup": "GET /status/{shop}/{order}", "proof": r.Proof}
+		s["pays"] = harness.Settings{"order": []string{"path:shop", "path:order"}, "lookup": "GET /status/{shop}/{order}", "proof": r.Proof}
 	case r.Pays:
-		s["pays"] = nodes.Settings{"order": "path:order", "lookup": "GET /status/{order}", "proof": r.Proof}
+		s["pays"] = harness.Settings{"order": "path:order", "lookup": "GET /status/{order}", "proof": r.Proof}
 	}
 	if r.OncePer {
-		s["labels"], s["once_per"] = nodes.Settings{"order": "path:order"}, nodes.Settings{"label": "order", "name": "payment"}
+		s["labels"], s["once_per"] = harness.Settings{"order": "path:order"}, harness.Settings{"label": "order", "name": "payment"}
 	}
 	return s
 }
@@ -84,7 +84,7 @@ func (r payRoute) forGateway(name string) nodes.Settings {
 type site struct {
 	payer   framework
 	bank    *bank
-	cluster *nodes.Cluster
+	cluster *harness.Cluster
 	front   *service // has pays, and gets the requests
 	shop    *service // runs the handler; without a gateway, it is also the front
 }
@@ -126,15 +126,15 @@ func (s site) startGateway(t *testing.T, routes payRoutes) *service {
 	t.Helper()
 	path, err := binary()
 	must(t, err)
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	must(t, err)
-	api, err := nodes.FreeAddr()
+	api, err := harness.FreeAddr()
 	must(t, err)
-	var list []nodes.Settings
+	var list []harness.Settings
 	for name, r := range routes {
 		list = append(list, r.withDefaults().forGateway(name))
 	}
-	text, err := json.Marshal(nodes.Settings{"nodes": s.nodes(), "http_addr": api, "gateway": nodes.Settings{
+	text, err := json.Marshal(harness.Settings{"nodes": s.nodes(), "http_addr": api, "gateway": harness.Settings{
 		"service": "shop", "addr": addr, "upstream": "http://" + s.shop.addr, "account": "header:X-Account", "routes": list,
 	}})
 	must(t, err)
@@ -143,7 +143,7 @@ func (s site) startGateway(t *testing.T, routes payRoutes) *service {
 	g := &service{framework: framework{name: "the gateway"}, addr: addr}
 	g.Args, g.Log = []string{path, "gateway", "--config", file + ".yaml"}, file+".log"
 	g.launch(t)
-	eventually(t, func() error { return (&nodes.Node{API: api}).Get(t.Context(), "/readyz", nil) })
+	eventually(t, func() error { return (&harness.Node{API: api}).Get(t.Context(), "/readyz", nil) })
 	return g
 }
 
@@ -231,7 +231,7 @@ func (s site) restore(t *testing.T, backup string) {
 	}
 }
 
-func (s site) startNode(t *testing.T, n *nodes.Node) {
+func (s site) startNode(t *testing.T, n *harness.Node) {
 	t.Helper()
 	must(t, n.Start())
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)

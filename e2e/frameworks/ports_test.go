@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -96,7 +96,7 @@ func TestPorts(t *testing.T) {
 		if !ok {
 			corrected = digester.Sum(r)
 		}
-		key := string(derived.Plain(s.ID))
+		key := string(stored.PlainID(s.ID))
 		if other, seen := ids[key]; seen && other != s.ID {
 			t.Fatalf("%q and %q have the same key", s.ID, other)
 		}

@@ -13,12 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // service is a running service of a framework.
 type service struct {
-	nodes.Process
+	harness.Process
 	framework framework
 	provider  *provider
 	addr      string
@@ -46,7 +46,7 @@ func (f framework) start(t *testing.T, p *provider, o options) *service {
 		must(t, err)
 	}
 	s := &service{framework: f, provider: p}
-	s.addr, err = nodes.FreeAddr()
+	s.addr, err = harness.FreeAddr()
 	must(t, err)
 	_, port, _ := strings.Cut(s.addr, ":")
 	s.Args, s.Log = append([]string{program}, f.args...), filepath.Join(t.TempDir(), "service.log")
@@ -87,7 +87,7 @@ func (s *service) restart(t *testing.T) {
 	must(t, s.Start())
 	eventually(t, func() error {
 		if !s.Running() {
-			return nodes.Permanent(fmt.Errorf("the service has ended: %w", s.Err()))
+			return harness.Permanent(fmt.Errorf("the service has ended: %w", s.Err()))
 		}
 		return s.ready()
 	})

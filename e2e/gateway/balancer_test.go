@@ -21,9 +21,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/certtest"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -37,14 +36,14 @@ func newSubnet(t *testing.T) subnet {
 }
 
 // place gives a node or a gateway the addresses of its machine, which is the digit at the end of its name.
-func (s subnet) place(n *nodes.Node) {
+func (s subnet) place(n *harness.Node) {
 	host := "127.0.0.1" + n.Name[len(n.Name)-1:]
 	n.Gateway, n.API = host+s.gatewayPort, host+s.apiPort
 }
 
 // balancer is a running HAProxy or nginx.
 type balancer struct {
-	nodes.Process
+	harness.Process
 	t            *testing.T
 	dir          string
 	gateway, api string // HOST:PORT
@@ -60,7 +59,7 @@ func newBalancer(t *testing.T, gateway string) *balancer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	return &balancer{t: t, dir: dir, gateway: gateway, Process: nodes.Process{Log: filepath.Join(dir, "log")}}
+	return &balancer{t: t, dir: dir, gateway: gateway, Process: harness.Process{Log: filepath.Join(dir, "log")}}
 }
 
 // start writes the configuration to the file lb.conf, runs the command, and waits until it listens.
@@ -80,7 +79,7 @@ func (b *balancer) start(config string, command ...string) {
 	})
 	rig.Eventually(b.t, func() error {
 		if !b.Running() {
-			return nodes.Permanent(b.Err())
+			return harness.Permanent(b.Err())
 		}
 		conn, err := net.Dial("tcp", b.gateway)
 		if err == nil {
@@ -176,7 +175,7 @@ func startNginx(t *testing.T, gateways ...string) *balancer {
 }
 
 // awaitCheck waits until a check of a node or a gateway passes, or until it fails with a text.
-func awaitCheck(t *testing.T, n *nodes.Node, path, failure string) {
+func awaitCheck(t *testing.T, n *harness.Node, path, failure string) {
 	t.Helper()
 	rig.Eventually(t, func() error {
 		err := n.Get(t.Context(), path, nil)
@@ -191,10 +190,10 @@ func awaitCheck(t *testing.T, n *nodes.Node, path, failure string) {
 }
 
 // twoGateways starts a node and two gateways, and waits until they are ready.
-func twoGateways(t *testing.T, s subnet, u *rig.Upstream, flags ...string) (*rig.Cluster, [2]*nodes.Node) {
+func twoGateways(t *testing.T, s subnet, u *rig.Upstream, flags ...string) (*rig.Cluster, [2]*harness.Node) {
 	c := rig.NewCluster(t, 1, nil)
 	c.StartNodes()
-	gateways := [2]*nodes.Node{{Name: "g1"}, {Name: "g2"}}
+	gateways := [2]*harness.Node{{Name: "g1"}, {Name: "g2"}}
 	for _, g := range gateways {
 		s.place(g)
 		awaitCheck(t, c.LaunchGateway(g, u, c.URLs(), flags...), "/readyz", "")
@@ -215,9 +214,9 @@ func loseNothing(t *testing.T, u *rig.Upstream, gateway string, during func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	done := make(chan load.Result, 1)
+	done := make(chan harness.LoadResult, 1)
 	go func() {
-		done <- load.Run(ctx, load.Options{Callers: 2, Duration: time.Hour}, func(_ context.Context, _, i int) error {
+		done <- harness.RunLoad(ctx, harness.LoadOptions{Callers: 2, Duration: time.Hour}, func(_ context.Context, _, i int) error {
 			return chargeOnce(u, gateway, fmt.Sprintf([]string{"/protected-%d", "/unprotected/%d"}[i/2%2], i))
 		})
 	}()
@@ -239,10 +238,10 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "haproxy")
 	u, s := rig.NewUpstream(t), newSubnet(t)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		s.place(n)
 		n.Settings["request_timeout"], n.Env = "3s", []string{"ONCED_SHUTDOWN_DELAY=1h"}
-		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, harness.Settings{"match": "POST /{path}"})
 	})
 	b := s.startHAProxy(t, recipeForNodes(t))
 	b.awaitServers("api-ready", "n1", "n2", "n3")
@@ -257,7 +256,7 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 		}
 		rig.Run(t, "upgrade", "check", others[0].Name, "--nodes", "http://"+others[0].API).Want(t, 1, leader.Name+" is ")
 		c.Must(chargeOnce(u, leader.Gateway, "/stopping"))
-		c.Must(leader.Stop(nodes.StopTimeout)) // The second signal skips the rest of the delay.
+		c.Must(leader.Stop(harness.StopTimeout)) // The second signal skips the rest of the delay.
 		rig.WantExit(t, &leader.Process, 0, "msg=stopped")
 	})
 
@@ -283,9 +282,9 @@ func TestHAProxyAvoidsGatewayOfRebuiltNode(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "haproxy")
 	u, s := rig.NewUpstream(t), newSubnet(t)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		s.place(n)
-		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, harness.Settings{"match": "POST /{path}"})
 	})
 	b := s.startHAProxy(t, recipeForNodes(t))
 	c.Must(chargeOnce(u, b.gateway, "/before"))
@@ -319,7 +318,7 @@ func TestHAProxyPrefersReadyGateways(t *testing.T) {
 	testenv.Programs(t, "haproxy")
 	u, s := rig.NewUpstream(t), newSubnet(t)
 	c, _ := twoGateways(t, s, u)
-	lonely := &nodes.Node{Name: "g3"}
+	lonely := &harness.Node{Name: "g3"}
 	s.place(lonely)
 	c.LaunchGateway(lonely, u, []string{"http://" + rig.FreeAddr(t)})
 	b := s.startHAProxy(t, rig.Recipe(t, "deploy/haproxy.cfg"))
@@ -336,7 +335,7 @@ func TestHAProxyAvoidsGatewayOfOtherCluster(t *testing.T) {
 	testenv.Programs(t, "haproxy")
 	u, s := rig.NewUpstream(t), newSubnet(t)
 	c, _ := twoGateways(t, s, u)
-	other, stray := rig.NewCluster(t, 1, nil), &nodes.Node{Name: "g3"}
+	other, stray := rig.NewCluster(t, 1, nil), &harness.Node{Name: "g3"}
 	other.StartNodes()
 	s.place(stray)
 	awaitCheck(t, other.LaunchGateway(stray, u, other.URLs()), "/readyz", "")
@@ -364,7 +363,7 @@ func TestHAProxyDefaultsWhileGatewayStops(t *testing.T) {
 	b := s.startHAProxy(t, documentedBackend(t))
 	b.awaitServers("gateways", "a", "b")
 	loseNothing(t, u, b.gateway, func() {
-		c.Must(gateways[0].Stop(nodes.StopTimeout))
+		c.Must(gateways[0].Stop(harness.StopTimeout))
 		rig.WantExit(t, &gateways[0].Process, 0, "msg=stopped")
 		b.awaitServers("gateways", "b")
 	})
@@ -386,7 +385,7 @@ func TestNginxWhileGatewaysRestart(t *testing.T) {
 	}
 	for _, g := range gateways {
 		chargeSome()
-		c.Must(g.Stop(nodes.StopTimeout))
+		c.Must(g.Stop(harness.StopTimeout))
 		chargeSome()
 		c.RestartGateway(g)
 	}
@@ -414,7 +413,7 @@ func TestRecipesDeliverOnce(t *testing.T) {
 			u, s := rig.NewUpstream(t), newSubnet(t)
 			var gateways []string
 			for _, name := range []string{"n1", "n2", "n3"} {
-				n := &nodes.Node{Name: name}
+				n := &harness.Node{Name: name}
 				s.place(n)
 				gateways = append(gateways, n.Gateway)
 				serveAndFail(t, n.Gateway, u)
@@ -512,7 +511,7 @@ func TestShutdownDelay(t *testing.T) {
 		c.StartNodes(node)
 		rig.Run(t, "status", "--ready", "--nodes", c.URLs()[0]).Want(t, 0)
 	}
-	c.Must(node.Stop(nodes.StopTimeout))
+	c.Must(node.Stop(harness.StopTimeout))
 	if log := node.LogTail(100); strings.Contains(log, "shutdown_delay") {
 		t.Errorf("the node has waited without a load balancer:\n%s", log)
 	}

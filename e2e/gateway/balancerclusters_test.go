@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -46,7 +46,7 @@ func TestHAProxyDividesAccounts(t *testing.T) {
 		t.Errorf("an account that is not in the map: %s", r)
 	}
 
-	a.Must(gateway.Stop(nodes.StopTimeout))
+	a.Must(gateway.Stop(harness.StopTimeout))
 	b.awaitServers("a")
 	s.sendAll(b, "a")
 
@@ -58,14 +58,14 @@ func TestHAProxyDividesAccounts(t *testing.T) {
 }
 
 // addCluster starts a cluster, and appends its accounts and orders to the maps. Their names begin with that of the cluster.
-func (s *dividedShop) addCluster(name, gateway string) (*rig.Cluster, *nodes.Node) {
-	c, g := rig.NewCluster(s.t, 1, nil), &nodes.Node{Name: gateway}
+func (s *dividedShop) addCluster(name, gateway string) (*rig.Cluster, *harness.Node) {
+	c, g := rig.NewCluster(s.t, 1, nil), &harness.Node{Name: gateway}
 	c.StartNodes()
 	s.subnet.place(g)
-	guard := nodes.Settings{"label": "order", "across_accounts": true}
+	guard := harness.Settings{"label": "order", "across_accounts": true}
 	block := rig.GatewaySettings(g.Gateway, s.upstream.URL,
-		nodes.Settings{"match": "POST /{path}"},
-		nodes.Settings{"match": "POST /orders/{order}/pay", "labels": nodes.Settings{"order": "path:order"}, "once_per": guard})
+		harness.Settings{"match": "POST /{path}"},
+		harness.Settings{"match": "POST /orders/{order}/pay", "labels": harness.Settings{"order": "path:order"}, "once_per": guard})
 	awaitCheck(s.t, c.LaunchGatewayWith(g, block, c.URLs(), "--shutdown-delay=0s"), "/readyz", "")
 
 	pattern := regexp.MustCompile(`\^/orders/\S+`).FindString(s.config) // in a comment

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -68,7 +68,7 @@ func TestHAProxyKeepsRedirectsOnHTTPS(t *testing.T) {
 	c, _ := gatewaysFor(t, s, "http://"+addr)
 	c.Must(os.WriteFile(filepath.Join(dir, "shop.py"), []byte(redirectingApp), 0o600))
 	_, port, _ := net.SplitHostPort(addr)
-	uvicorn := &nodes.Process{
+	uvicorn := &harness.Process{
 		Args: []string{"python3", "-m", "uvicorn", "--app-dir", dir, "--port", port, "shop:app"},
 		Log:  filepath.Join(dir, "log"),
 	}

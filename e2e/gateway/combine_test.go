@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 func TestCombinedCalls(t *testing.T) {
@@ -26,7 +26,7 @@ func TestCombinedCalls(t *testing.T) {
 	}
 
 	t.Run("gateway with many accounts", func(t *testing.T) {
-		gateway := c.StartGateway(u.URL, nodes.Settings{"match": "POST /{path}"})
+		gateway := c.StartGateway(u.URL, harness.Settings{"match": "POST /{path}"})
 		defer gateway.Kill()
 		c.UntilCombined(func() {
 			round := rand.Text()

@@ -17,9 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/verdict"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -61,7 +59,7 @@ func testExpress(t *testing.T, form rig.Form) {
 	c := rig.StartCluster(t, nil)
 
 	t.Run("with a lookup", func(t *testing.T) {
-		s := startShop(t, c, form, "lookup", nodes.Settings{"on_unknown": "lookup", "lookup": "GET /charges/{key}", "lookup_after": "1s"})
+		s := startShop(t, c, form, "lookup", harness.Settings{"on_unknown": "lookup", "lookup": "GET /charges/{key}", "lookup_after": "1s"})
 		s.open()
 		rig.Eventually(t, func() error {
 			if keys := s.unsettled(); len(keys) > 0 {
@@ -72,11 +70,11 @@ func testExpress(t *testing.T, form rig.Form) {
 		s.close(nil)
 	})
 	t.Run("without a lookup", func(t *testing.T) {
-		s := startShop(t, c, form, "no-lookup", nodes.Settings{})
+		s := startShop(t, c, form, "no-lookup", harness.Settings{})
 		s.open()
 		unknown := s.unsettled()
 		if len(unknown) == 0 {
-			verdict.Inconclusive(t, "no kill left an outcome unknown")
+			testenv.Inconclusive(t, "no kill left an outcome unknown")
 		}
 		for _, key := range unknown {
 			if !s.interrupted(key) {
@@ -92,7 +90,7 @@ type shop struct {
 	t       *testing.T
 	cluster *rig.Cluster
 	gateway string
-	app     *nodes.Process
+	app     *harness.Process
 	ledger  string // a file with a line for each charge
 	prefix  string // of the keys
 	orders  int
@@ -104,7 +102,7 @@ type shop struct {
 
 type span struct{ start, end time.Time }
 
-func startShop(t *testing.T, c *rig.Cluster, form rig.Form, name string, route nodes.Settings) *shop {
+func startShop(t *testing.T, c *rig.Cluster, form rig.Form, name string, route harness.Settings) *shop {
 	dir := filepath.Join(c.Dir, name)
 	c.Must(os.Mkdir(dir, 0o700))
 	source, err := os.ReadFile("../manual/test/charges/server.js")
@@ -113,11 +111,11 @@ func startShop(t *testing.T, c *rig.Cluster, form rig.Form, name string, route n
 	c.Must(os.WriteFile(server, []byte(faultyExample.Replace(string(source))), 0o600))
 	c.Must(os.WriteFile(ledger, nil, 0o600))
 	c.Must(os.Symlink(testenv.NodeModules(t, "express"), filepath.Join(dir, "node_modules")))
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	c.Must(err)
 	_, port, _ := strings.Cut(addr, ":")
 	s := &shop{t: t, cluster: c, ledger: ledger, prefix: name + "-", orders: form.Pick(1000, 8000), payments: map[string][]span{}}
-	s.app = &nodes.Process{Args: []string{"node", server}, Env: []string{"PORT=" + port, "LEDGER=" + ledger}, Log: filepath.Join(dir, "log")}
+	s.app = &harness.Process{Args: []string{"node", server}, Env: []string{"PORT=" + port, "LEDGER=" + ledger}, Log: filepath.Join(dir, "log")}
 	c.Must(s.app.Start())
 	t.Cleanup(s.app.Kill)
 	route["match"] = "POST /charge"
@@ -142,7 +140,7 @@ func (s *shop) pay(key string) rig.Reply {
 func (s *shop) open() {
 	count := s.orders * 3 / 2
 	orders := rig.Choices.Perm(count)
-	load.Run(s.t.Context(), load.Options{Callers: 32, Count: count}, func(_ context.Context, _, i int) error {
+	harness.RunLoad(s.t.Context(), harness.LoadOptions{Callers: 32, Count: count}, func(_ context.Context, _, i int) error {
 		if i == count/3 || i == count*2/3 {
 			s.crash()
 		}
@@ -195,7 +193,7 @@ func (s *shop) unsettled() (keys []string) {
 // customers do what the responses advise.
 func (s *shop) close(except []string) {
 	s.t.Helper()
-	r := load.Run(s.t.Context(), load.Options{Callers: 32, Count: s.orders}, func(ctx context.Context, _, i int) error {
+	r := harness.RunLoad(s.t.Context(), harness.LoadOptions{Callers: 32, Count: s.orders}, func(ctx context.Context, _, i int) error {
 		key := s.key(i)
 		if slices.Contains(except, key) {
 			return nil

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -31,7 +31,7 @@ func TestRecipesWithFrozenNode(t *testing.T) {
 		for _, file := range []string{"shop.py", "server.mjs"} {
 			t.Run(role+"-"+file, func(t *testing.T) {
 				c := rig.StartCluster(t, nil)
-				used := []*nodes.Node{c.AwaitLeader()}
+				used := []*harness.Node{c.AwaitLeader()}
 				if used = append(used, c.Except(used...)...); role == "follower" {
 					used = used[1:] // A client that knows the leader would prefer it.
 				}
@@ -47,20 +47,20 @@ func TestRecipesWithFrozenNode(t *testing.T) {
 }
 
 // startRecipe runs a file of the manual's recipes, and returns its address.
-func startRecipe(c *rig.Cluster, file string, used []*nodes.Node) string {
+func startRecipe(c *rig.Cluster, file string, used []*harness.Node) string {
 	manual, err := os.ReadFile("../../docs/recipes.md")
 	c.Must(err)
 	source := regexp.MustCompile("(?s)<!-- test: file " + file + " -->\n```\\w+\n(.*?)```")
 	clients, err := filepath.Abs(cmp.Or(os.Getenv("ONCED_E2E_CLIENTS"), "../../clients"))
 	c.Must(err)
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	c.Must(err)
 	_, port, _ := strings.Cut(addr, ":")
 	var urls []string
 	for _, n := range used {
 		urls = append(urls, "http://"+n.API)
 	}
-	app := &nodes.Process{Log: filepath.Join(c.Dir, "recipe.log"), Env: []string{
+	app := &harness.Process{Log: filepath.Join(c.Dir, "recipe.log"), Env: []string{
 		"ONCED_NODES=" + strings.Join(urls, ","), "PORT=" + port, "PYTHONPATH=" + filepath.Join(clients, "python"), "PYTHONDONTWRITEBYTECODE=1",
 	}}
 	for _, match := range source.FindAllSubmatch(manual, -1) {

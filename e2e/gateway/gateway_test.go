@@ -14,9 +14,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/verdict"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestGatewayKilledDuringRequests kills the leader while its gateway waits for the upstream. What
@@ -24,11 +23,11 @@ import (
 func TestGatewayKilledDuringRequests(t *testing.T) {
 	t.Parallel()
 	u := rig.NewUpstream(t)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL,
-			nodes.Settings{"match": "POST /slow/hold", "lease": "6s"},
-			nodes.Settings{"match": "POST /slow/retry", "lease": "6s", "on_unknown": "retry"},
-			nodes.Settings{"match": "POST /slow/{name}", "lease": "6s", "timeout": "4s", "on_unknown": "lookup", "lookup": "GET /slow/{name}?key={key}", "lookup_after": "1s"})
+			harness.Settings{"match": "POST /slow/hold", "lease": "6s"},
+			harness.Settings{"match": "POST /slow/retry", "lease": "6s", "on_unknown": "retry"},
+			harness.Settings{"match": "POST /slow/{name}", "lease": "6s", "timeout": "4s", "on_unknown": "lookup", "lookup": "GET /slow/{name}?key={key}", "lookup_after": "1s"})
 	})
 	paths := []string{"/slow/hold", "/slow/retry", "/slow/lost", "/slow/charged"}
 	leader := c.AwaitLeader()
@@ -91,7 +90,7 @@ func TestGatewayKilledDuringRequests(t *testing.T) {
 type buyers struct {
 	gateway string
 	cancel  context.CancelFunc
-	done    chan load.Result
+	done    chan harness.LoadResult
 
 	mu      sync.Mutex
 	bought  map[string]string // response by path
@@ -101,9 +100,9 @@ type buyers struct {
 
 func startBuyers(t *testing.T, gateway, prefix string) *buyers {
 	ctx, cancel := context.WithCancel(t.Context())
-	b := &buyers{gateway: gateway, cancel: cancel, done: make(chan load.Result, 1), bought: map[string]string{}, codes: map[string]bool{}}
+	b := &buyers{gateway: gateway, cancel: cancel, done: make(chan harness.LoadResult, 1), bought: map[string]string{}, codes: map[string]bool{}}
 	go func() {
-		b.done <- load.Run(ctx, load.Options{Callers: 32, Duration: time.Hour}, func(_ context.Context, _, i int) error {
+		b.done <- harness.RunLoad(ctx, harness.LoadOptions{Callers: 32, Duration: time.Hour}, func(_ context.Context, _, i int) error {
 			return b.buy(fmt.Sprintf("/%s-%d", prefix, i))
 		})
 	}()
@@ -170,7 +169,7 @@ func TestStandaloneGateway(t *testing.T) {
 
 func testStandaloneGateway(t *testing.T, form rig.Form) {
 	u, c := rig.NewUpstream(t), rig.StartCluster(t, nil)
-	gateway := c.StartGateway(u.URL, nodes.Settings{"match": "POST /{path}", "lease": "2s"})
+	gateway := c.StartGateway(u.URL, harness.Settings{"match": "POST /{path}", "lease": "2s"})
 	addr := gateway.Gateway
 
 	t.Run("nodes killed and paused", func(t *testing.T) {
@@ -201,7 +200,7 @@ func testStandaloneGateway(t *testing.T, form rig.Form) {
 		b.wait(t, 40)
 		b.stop(t, u)
 		if len(b.unknown) == 0 {
-			verdict.Inconclusive(t, "no request was in flight when the gateway was killed")
+			testenv.Inconclusive(t, "no request was in flight when the gateway was killed")
 		}
 		for _, path := range b.unknown {
 			if r := rig.Charge(addr, path); r.Code() != "outcome_unknown" || u.Count(path) > 1 {
@@ -213,5 +212,5 @@ func testStandaloneGateway(t *testing.T, form rig.Form) {
 			t.Errorf("%d outcomes are unknown, clients received %d: %v", len(page.Records), len(b.unknown), err)
 		}
 	})
-	c.Must(gateway.Stop(nodes.StopTimeout))
+	c.Must(gateway.Stop(harness.StopTimeout))
 }

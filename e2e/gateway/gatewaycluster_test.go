@@ -10,12 +10,12 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 // wantNoCharge verifies that a gateway refuses a new payment.
-func wantNoCharge(t *testing.T, u *rig.Upstream, g *nodes.Node) {
+func wantNoCharge(t *testing.T, u *rig.Upstream, g *harness.Node) {
 	t.Helper()
 	if r := rig.Charge(g.Gateway, "/refused"); r.Code() != "unavailable" || u.Count("/refused") != 0 {
 		t.Fatalf("%s: %s after %d charges", g.Name, r, u.Count("/refused"))
@@ -23,7 +23,7 @@ func wantNoCharge(t *testing.T, u *rig.Upstream, g *nodes.Node) {
 }
 
 // awaitListFinding waits until a gateway reports a problem with its list of nodes, and has logged the texts.
-func awaitListFinding(t *testing.T, g *nodes.Node, texts ...string) {
+func awaitListFinding(t *testing.T, g *harness.Node, texts ...string) {
 	t.Helper()
 	rig.Eventually(t, func() error {
 		if m, err := g.Metrics(t.Context()); m[`onced_finding{kind="node_list"}`] != 1 {
@@ -50,7 +50,7 @@ func directAndBalanced(t *testing.T, test func(t *testing.T, c *rig.Cluster, url
 		t.Parallel()
 		testenv.Programs(t, "haproxy")
 		s := newSubnet(t)
-		c := rig.StartCluster(t, func(n *nodes.Node) {
+		c := rig.StartCluster(t, func(n *harness.Node) {
 			s.place(n)
 			n.Env = []string{"ONCED_SHUTDOWN_DELAY=0s"}
 		})
@@ -63,7 +63,7 @@ func directAndBalanced(t *testing.T, test func(t *testing.T, c *rig.Cluster, url
 func TestGatewayIgnoresRebuiltNode(t *testing.T) {
 	directAndBalanced(t, func(t *testing.T, c *rig.Cluster, urls []string) {
 		u := rig.NewUpstream(t)
-		g := c.LaunchGateway(&nodes.Node{Name: "gateway"}, u, urls, "--request-timeout=2s")
+		g := c.LaunchGateway(&harness.Node{Name: "gateway"}, u, urls, "--request-timeout=2s")
 		rig.ChargeTen(t, u, g)
 
 		rebuilt := c.Except(c.AwaitLeader())[0]
@@ -72,7 +72,7 @@ func TestGatewayIgnoresRebuiltNode(t *testing.T) {
 		rebuilt.Settings["peers"] = ""
 		c.StartNodes(rebuilt)
 		leader := c.AwaitLeader(rebuilt)
-		c.Must(leader.Stop(nodes.StopTimeout))
+		c.Must(leader.Stop(harness.StopTimeout))
 		for i := range 3 {
 			path := fmt.Sprint("/payment-", i)
 			if r := rig.Charge(g.Gateway, path); u.Count(path) != 1 {
@@ -93,10 +93,10 @@ func TestGatewayWithMistypedAddress(t *testing.T) {
 	u, c, other := rig.NewUpstream(t), rig.StartCluster(t, nil), rig.NewCluster(t, 1, nil)
 	other.StartNodes()
 	stranger, ours := other.URLs()[0], c.ClusterIDOf(c.Nodes[0])
-	rig.ChargeTen(t, u, c.LaunchGateway(&nodes.Node{Name: "right"}, u, c.URLs()))
+	rig.ChargeTen(t, u, c.LaunchGateway(&harness.Node{Name: "right"}, u, c.URLs()))
 
-	mistyped := c.LaunchGateway(&nodes.Node{Name: "mistyped"}, u, append(other.URLs(), c.URLs()[1:]...))
-	undecided := c.LaunchGateway(&nodes.Node{Name: "undecided"}, u, []string{stranger, "http://" + rig.FreeAddr(t), "http://" + rig.FreeAddr(t)})
+	mistyped := c.LaunchGateway(&harness.Node{Name: "mistyped"}, u, append(other.URLs(), c.URLs()[1:]...))
+	undecided := c.LaunchGateway(&harness.Node{Name: "undecided"}, u, []string{stranger, "http://" + rig.FreeAddr(t), "http://" + rig.FreeAddr(t)})
 	rig.ChargeTen(t, u, mistyped)
 	awaitListFinding(t, mistyped, "this gateway uses cluster "+ours, stranger+" belongs to another cluster")
 
@@ -110,8 +110,8 @@ func TestGatewayPinnedToCluster(t *testing.T) {
 	t.Parallel()
 	u, c, other := rig.NewUpstream(t), rig.NewCluster(t, 1, nil), rig.StartCluster(t, nil)
 	c.StartNodes()
-	rig.ChargeTen(t, u, c.LaunchGateway(&nodes.Node{Name: "right"}, u, c.URLs()))
-	g := c.LaunchGateway(&nodes.Node{Name: "pinned"}, u, append(other.URLs(), c.URLs()...), "--request-timeout=2s", "--cluster-id", c.ClusterIDOf(c.Nodes[0]))
+	rig.ChargeTen(t, u, c.LaunchGateway(&harness.Node{Name: "right"}, u, c.URLs()))
+	g := c.LaunchGateway(&harness.Node{Name: "pinned"}, u, append(other.URLs(), c.URLs()...), "--request-timeout=2s", "--cluster-id", c.ClusterIDOf(c.Nodes[0]))
 	rig.ChargeTen(t, u, g)
 	c.Kill()
 	wantNoCharge(t, u, g)
@@ -125,8 +125,8 @@ func TestGatewayPinnedToCluster(t *testing.T) {
 func TestGatewayFollowsRestore(t *testing.T) {
 	directAndBalanced(t, func(t *testing.T, c *rig.Cluster, urls []string) {
 		u, first := rig.NewUpstream(t), c.Nodes[0]
-		g := c.LaunchGateway(&nodes.Node{Name: "gateway"}, u, urls)
-		pinned := c.LaunchGateway(&nodes.Node{Name: "pinned"}, u, urls, "--request-timeout=1s", "--cluster-id", c.ClusterIDOf(first))
+		g := c.LaunchGateway(&harness.Node{Name: "gateway"}, u, urls)
+		pinned := c.LaunchGateway(&harness.Node{Name: "pinned"}, u, urls, "--request-timeout=1s", "--cluster-id", c.ClusterIDOf(first))
 		rig.ChargeTen(t, u, g)
 		rig.ChargeTen(t, u, pinned)
 		file := filepath.Join(c.Dir, "backup")
@@ -147,7 +147,7 @@ func TestGatewayFollowsRestore(t *testing.T) {
 func TestGatewayNoticesOutdatedList(t *testing.T) {
 	t.Parallel()
 	u, c := rig.NewUpstream(t), rig.StartCluster(t, nil)
-	g := c.LaunchGateway(&nodes.Node{Name: "gateway"}, u, c.URLs())
+	g := c.LaunchGateway(&harness.Node{Name: "gateway"}, u, c.URLs())
 	rig.ChargeTen(t, u, g)
 	for _, old := range c.Except(c.AwaitLeader()) {
 		n, err := c.Replace(t.Context(), old)

@@ -8,15 +8,15 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestGuardLooksUpTheOperationOfAKilledGateway sends a new key to another gateway, which has never seen the first one.
 func TestGuardLooksUpTheOperationOfAKilledGateway(t *testing.T) {
 	t.Parallel()
 	u, c := rig.NewUpstream(t), rig.StartCluster(t, nil)
-	route := nodes.Settings{
-		"match": "POST /slow/{order}", "labels": nodes.Settings{"order": "path:order"}, "once_per": "order", "wait": "10s",
+	route := harness.Settings{
+		"match": "POST /slow/{order}", "labels": harness.Settings{"order": "path:order"}, "once_per": "order", "wait": "10s",
 		"lease": "5s", "timeout": "10s", "on_unknown": "lookup", "lookup": "GET /slow/{order}?key={key}", "lookup_after": "1s",
 	}
 	first, second := c.StartGateway(u.URL, route), c.StartGateway(u.URL, route)
@@ -54,10 +54,10 @@ func TestGuardLooksUpTheOperationOfAKilledGateway(t *testing.T) {
 func TestGatewaysTakeTurns(t *testing.T) {
 	t.Parallel()
 	u := rig.NewUpstream(t)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
-		guarded := func(match, guard string) nodes.Settings {
-			return nodes.Settings{"match": match, "labels": nodes.Settings{"order": "body:/order"}, "wait": "10s",
-				guard: nodes.Settings{"label": "order", "across_accounts": true}}
+	c := rig.StartCluster(t, func(n *harness.Node) {
+		guarded := func(match, guard string) harness.Settings {
+			return harness.Settings{"match": match, "labels": harness.Settings{"order": "body:/order"}, "wait": "10s",
+				guard: harness.Settings{"label": "order", "across_accounts": true}}
 		}
 		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, guarded("POST /pay", "once_per"), guarded("POST /refund", "one_at_a_time"))
 	})

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestGatewayInLongOutage kills all nodes behind a standalone gateway.
@@ -20,7 +20,7 @@ func TestGatewayInLongOutage(t *testing.T) {
 	defer service.Close()
 	c := rig.NewCluster(t, 1, nil)
 	c.StartNodes()
-	g := c.StartGateway(service.URL, nodes.Settings{"match": "POST /charge", "wait": "2s"})
+	g := c.StartGateway(service.URL, harness.Settings{"match": "POST /charge", "wait": "2s"})
 	keys := 0
 	send := func(status int, limit time.Duration) error {
 		keys++

@@ -16,9 +16,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/verdict"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -38,7 +36,7 @@ func testOneChargePerOrder(t *testing.T, form rig.Form) {
 	testenv.NodeModules(t)
 	waves := form.Pick(3, 3000/payWave)
 	t.Run("once_per", func(t *testing.T) {
-		s := startPayShop(t, nodes.Settings{"labels": nodes.Settings{"order": "path:order"}, "once_per": "order"})
+		s := startPayShop(t, harness.Settings{"labels": harness.Settings{"order": "path:order"}, "once_per": "order"})
 		for order, n := range s.sell(waves) {
 			if n != 1 {
 				t.Errorf("%s was charged %d times", order, n)
@@ -47,13 +45,13 @@ func testOneChargePerOrder(t *testing.T, form rig.Form) {
 	})
 	t.Run("without a guard", func(t *testing.T) {
 		double := 0
-		for _, n := range startPayShop(t, nodes.Settings{}).sell(waves) {
+		for _, n := range startPayShop(t, harness.Settings{}).sell(waves) {
 			if n > 1 {
 				double++
 			}
 		}
 		if t.Logf("%d orders were charged more than once", double); double < waves*payWave/2 {
-			verdict.Inconclusive(t, "only %d of %d orders were charged twice without the guard", double, waves*payWave)
+			testenv.Inconclusive(t, "only %d of %d orders were charged twice without the guard", double, waves*payWave)
 		}
 	})
 }
@@ -61,7 +59,7 @@ func testOneChargePerOrder(t *testing.T, form rig.Form) {
 // payShop is a cluster with gateways in front of payService.
 type payShop struct {
 	*rig.Cluster
-	service      *nodes.Process
+	service      *harness.Process
 	addr, ledger string
 	finished     atomic.Int64 // orders
 
@@ -70,14 +68,14 @@ type payShop struct {
 	codes   map[string]int       // of all responses
 }
 
-func startPayShop(t *testing.T, route nodes.Settings) *payShop {
+func startPayShop(t *testing.T, route harness.Settings) *payShop {
 	port := rig.FreePort(t)
 	s := &payShop{addr: "127.0.0.1:" + port, ledger: filepath.Join(t.TempDir(), "ledger"), results: map[string]rig.Reply{}, codes: map[string]int{}}
 	route["match"], route["on_unknown"], route["lookup"] = "POST /orders/{order}/pay", "lookup", "GET /charges/{key}"
 	route["lease"], route["timeout"], route["lookup_after"] = "2s", "3s", "2s"
-	s.Cluster = rig.StartCluster(t, func(n *nodes.Node) { n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, "http://"+s.addr, route) })
+	s.Cluster = rig.StartCluster(t, func(n *harness.Node) { n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, "http://"+s.addr, route) })
 	s.Must(os.WriteFile(s.ledger, []byte(`{"order":`), 0o600)) // as after a kill during a write
-	s.service = &nodes.Process{Args: []string{"node", "-e", payService}, Env: []string{"LEDGER=" + s.ledger, "PORT=" + port}, Log: filepath.Join(s.Dir, "service.log")}
+	s.service = &harness.Process{Args: []string{"node", "-e", payService}, Env: []string{"LEDGER=" + s.ledger, "PORT=" + port}, Log: filepath.Join(s.Dir, "service.log")}
 	t.Cleanup(s.service.Kill)
 	s.startService()
 	return s
@@ -156,7 +154,7 @@ func (s *payShop) pay(ctx context.Context, order string, delay time.Duration) {
 	for tab := range 3 {
 		tabs.Go(func() {
 			key := fmt.Sprint(order, "-", tab)
-			for try := 0; load.Sleep(ctx, delay+time.Duration(min(try, 10))*50*time.Millisecond) == nil; try++ {
+			for try := 0; harness.Sleep(ctx, delay+time.Duration(min(try, 10))*50*time.Millisecond) == nil; try++ {
 				r := rig.Post(s.Nodes[(first+tab+try)%len(s.Nodes)].Gateway, "/orders/"+order+"/pay", key, `{"amount":1}`)
 				s.note(key, r)
 				if isFinal(r) || tab == 0 {

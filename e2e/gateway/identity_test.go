@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -73,7 +73,7 @@ func TestIdentityProvider(t *testing.T) {
 	u := rig.NewUpstream(t)
 	c := rig.NewCluster(t, 1, nil)
 	n := c.Nodes[0]
-	block := rig.GatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+	block := rig.GatewaySettings(n.Gateway, u.URL, harness.Settings{"match": "POST /{path}"})
 	block["account"], block["jwt_keys"], block["jwt_audience"] = "jwt:sub", keys.URL, "shop"
 	n.Settings["gateway"] = block
 	c.StartNodes()
@@ -105,7 +105,7 @@ func TestIdentityProvider(t *testing.T) {
 	await(p.OldShort, http.StatusCreated)
 	await(p.Old, http.StatusConflict)
 
-	c.Must(n.Stop(nodes.StopTimeout))
+	c.Must(n.Stop(harness.StopTimeout))
 	block["jwt_issuer"] = []string{"https://id.example", "id.example"}
 	c.StartNodes()
 	await(p.Old, http.StatusCreated)
@@ -113,7 +113,7 @@ func TestIdentityProvider(t *testing.T) {
 	await(p.New, http.StatusCreated)
 	await(p.Old, http.StatusUnauthorized)
 
-	c.Must(n.Stop(nodes.StopTimeout))
+	c.Must(n.Stop(harness.StopTimeout))
 	delete(block, "jwt_keys")
 	file := filepath.Join(c.Dir, "secret")
 	block["jwt_secret_file"] = file

@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestObserveAndSwitch observes an Express route at a node's gateway and a standalone one, stops the cluster, and switches
@@ -26,15 +26,15 @@ func TestObserveAndSwitch(t *testing.T) {
 		return fmt.Sprintf(`%s_observed_total{result=%q,route=%q}`, prefix, result, route)
 	}
 	u := rig.NewUpstream(t)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) {
-		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": route, "mode": "observe"})
+	c := rig.NewCluster(t, 1, func(n *harness.Node) {
+		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, harness.Settings{"match": route, "mode": "observe"})
 	})
 	c.StartNodes()
-	node, g := c.Nodes[0], &nodes.Node{Name: "gateway", API: rig.FreeAddr(t), Gateway: rig.FreeAddr(t)}
+	node, g := c.Nodes[0], &harness.Node{Name: "gateway", API: rig.FreeAddr(t), Gateway: rig.FreeAddr(t)}
 	file := filepath.Join(c.Dir, "gateway.yaml")
 	configure := func(mode string) {
-		text, err := yaml.Marshal(nodes.Settings{
-			"nodes": c.URLs()[0], "http_addr": g.API, "gateway": rig.GatewaySettings(g.Gateway, u.URL, nodes.Settings{"match": route, "mode": mode}),
+		text, err := yaml.Marshal(harness.Settings{
+			"nodes": c.URLs()[0], "http_addr": g.API, "gateway": rig.GatewaySettings(g.Gateway, u.URL, harness.Settings{"match": route, "mode": mode}),
 		})
 		c.Must(err)
 		c.Must(os.WriteFile(file, text, 0o600))
@@ -44,7 +44,7 @@ func TestObserveAndSwitch(t *testing.T) {
 	c.Must(g.Process.Start())
 	t.Cleanup(g.Kill)
 	awaitCheck(t, g, "/readyz", "")
-	pay := func(at *nodes.Node, path string, charges int) {
+	pay := func(at *harness.Node, path string, charges int) {
 		t.Helper()
 		if r := rig.Charge(at.Gateway, path); r.Status != http.StatusCreated || u.Count(path) != charges {
 			t.Fatalf("%s: %s after %d charges, want %d", path, r, u.Count(path), charges)

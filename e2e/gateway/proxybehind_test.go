@@ -15,7 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -88,13 +88,13 @@ func startProxy(t *testing.T, program, inherited, settings string, instances [2]
 
 // startGatewayFor starts a node whose gateway protects POST and PUT. It returns the gateway's address and its file.
 func startGatewayFor(t *testing.T, upstream string) (addr, file string) {
-	var block nodes.Settings
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) {
-		block = rig.GatewaySettings(n.Gateway, "http://"+upstream, nodes.Settings{"match": "POST /{path}"}, nodes.Settings{"match": "PUT /{path}"})
+	var block harness.Settings
+	c := rig.NewCluster(t, 1, func(n *harness.Node) {
+		block = rig.GatewaySettings(n.Gateway, "http://"+upstream, harness.Settings{"match": "POST /{path}"}, harness.Settings{"match": "PUT /{path}"})
 		n.Settings["gateway"] = block
 	})
 	c.StartNodes()
-	text, err := yaml.Marshal(nodes.Settings{"gateway": block})
+	text, err := yaml.Marshal(harness.Settings{"gateway": block})
 	c.Must(err)
 	file = filepath.Join(c.Dir, "verify.yaml")
 	c.Must(os.WriteFile(file, text, 0o600))

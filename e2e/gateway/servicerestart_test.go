@@ -15,17 +15,17 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 // gatewaysFor starts a node, and a gateway for the URL of each instance of a service.
-func gatewaysFor(t *testing.T, s subnet, instances ...string) (*rig.Cluster, []*nodes.Node) {
+func gatewaysFor(t *testing.T, s subnet, instances ...string) (*rig.Cluster, []*harness.Node) {
 	c := rig.NewCluster(t, 1, nil)
 	c.StartNodes()
-	var gateways []*nodes.Node
+	var gateways []*harness.Node
 	for i, url := range instances {
-		g := &nodes.Node{Name: fmt.Sprint("g", i+1)}
+		g := &harness.Node{Name: fmt.Sprint("g", i+1)}
 		s.place(g)
 		c.LaunchGateway(g, &rig.Upstream{Server: &httptest.Server{URL: url}}, c.URLs(), "--shutdown-delay=1h")
 		awaitCheck(t, g, "/readyz", "")
@@ -93,7 +93,7 @@ func TestRestartGunicorn(t *testing.T) {
 	defer app.Close()
 	_, err = app.WriteString(heldApp)
 	c.Must(err)
-	gunicorn := &nodes.Process{
+	gunicorn := &harness.Process{
 		Args: []string{"python3", "-m", "gunicorn", "--chdir", dir, "--bind", addr, "held:app"},
 		Env:  []string{"HOME=" + dir},
 		Log:  filepath.Join(dir, "log"),
@@ -122,7 +122,7 @@ func TestRestartGunicorn(t *testing.T) {
 		return nil
 	})
 
-	stop := func(p *nodes.Process) {
+	stop := func(p *harness.Process) {
 		c.Must(p.Signal(syscall.SIGTERM))
 		app.Close() // releases the lock
 		rig.WantExit(t, p, 0, "")

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -64,15 +64,15 @@ func openResponse(t *testing.T, url string, header http.Header) io.Reader {
 func TestStopWithOpenStreams(t *testing.T) {
 	testenv.Processes(t)
 	t.Parallel()
-	route := nodes.Settings{"match": "POST /charge"}
-	for command, start := range map[string]func(*testing.T, string) *nodes.Node{
-		"gateway": func(t *testing.T, service string) *nodes.Node {
+	route := harness.Settings{"match": "POST /charge"}
+	for command, start := range map[string]func(*testing.T, string) *harness.Node{
+		"gateway": func(t *testing.T, service string) *harness.Node {
 			c := rig.NewCluster(t, 1, nil)
 			c.StartNodes()
 			return c.StartGateway(service, route)
 		},
-		"serve": func(t *testing.T, service string) *nodes.Node {
-			c := rig.NewCluster(t, 1, func(n *nodes.Node) {
+		"serve": func(t *testing.T, service string) *harness.Node {
+			c := rig.NewCluster(t, 1, func(n *harness.Node) {
 				n.Gateway = rig.FreeAddr(t)
 				n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, service, route)
 			})
@@ -106,8 +106,8 @@ func TestStopWithOpenStreams(t *testing.T) {
 	}
 }
 
-func startDev(t *testing.T, service string) *nodes.Node {
-	n := new(nodes.Node)
+func startDev(t *testing.T, service string) *harness.Node {
+	n := new(harness.Node)
 	n.Args = []string{rig.Binary, "dev", "--upstream", service, "--protect", "POST /charge"}
 	n.Log = filepath.Join(t.TempDir(), "log")
 	if err := n.Process.Start(); err != nil {

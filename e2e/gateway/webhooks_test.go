@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -36,7 +36,7 @@ for line in sys.stdin:
 // docs/webhooks.md. The X-Fault header of a delivery makes it fail.
 type receiver struct {
 	node, python *rig.Signer
-	gateway      *nodes.Node
+	gateway      *harness.Node
 	held, fail   chan struct{} // a delivery with the fault "hold" sends to held, and fails after it has received from fail
 
 	mu        sync.Mutex
@@ -150,15 +150,15 @@ func (s *receiver) whileHeld(t *testing.T, path string, d rig.Delivery, during f
 
 // webhookRoutes returns the gateway block of docs/webhooks.md with all routes of that page, and the names in its table of
 // senders. Each path in retrying gets a copy of the recipe's route with on_unknown: retry.
-func webhookRoutes(c *rig.Cluster, retrying ...string) (gateway nodes.Settings, senders []string) {
+func webhookRoutes(c *rig.Cluster, retrying ...string) (gateway harness.Settings, senders []string) {
 	page, err := os.ReadFile("../../docs/webhooks.md")
 	c.Must(err)
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(page, -1)
-	var file struct{ Gateway nodes.Settings }
-	var routes []nodes.Settings
+	var file struct{ Gateway harness.Settings }
+	var routes []harness.Settings
 	c.Must(yaml.Unmarshal(blocks[0][1], &file))
 	c.Must(yaml.Unmarshal(blocks[1][1], &routes))
-	recipe := file.Gateway["routes"].([]any)[0].(nodes.Settings)
+	recipe := file.Gateway["routes"].([]any)[0].(harness.Settings)
 	routes = append(routes, recipe)
 	for _, path := range retrying {
 		route := maps.Clone(recipe)
@@ -167,7 +167,7 @@ func webhookRoutes(c *rig.Cluster, retrying ...string) (gateway nodes.Settings, 
 		routes = append(routes, route)
 	}
 	for _, row := range regexp.MustCompile("(?m)^\\| ([^|]+) \\| (`key_from[^|]+) \\|").FindAllStringSubmatch(string(page), -1) {
-		route := nodes.Settings{"match": "POST " + senderPath(row[1]), "contract": "webhook", "scope": "route", "on_unknown": "retry"}
+		route := harness.Settings{"match": "POST " + senderPath(row[1]), "contract": "webhook", "scope": "route", "on_unknown": "retry"}
 		c.Must(yaml.Unmarshal([]byte(strings.NewReplacer("`, `", "\n", "`", "").Replace(row[2])), &route))
 		routes, senders = append(routes, route), append(senders, row[1])
 	}
@@ -285,6 +285,6 @@ func (s *receiver) acknowledged(path string, d rig.Delivery) error {
 	case http.StatusServiceUnavailable:
 		return fmt.Errorf("got %v", r)
 	default:
-		return nodes.Permanent(fmt.Errorf("got %v, want status 200 or 503", r))
+		return harness.Permanent(fmt.Errorf("got %v, want status 200 or 503", r))
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // startRestoredNode returns the URL of a node that is restored from an empty backup, and an API token with all roles.
@@ -26,7 +26,7 @@ func startRestoredNode(t *testing.T, binary string) (api, token string) {
 	token, line, err := tokens.New("default", tokens.AllRoles, "test")
 	must(t, err)
 	must(t, os.WriteFile(dir+"/tokens", []byte(line), 0o600))
-	c, err := nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: 1})
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: dir, Count: 1})
 	must(t, err)
 	t.Cleanup(func() { c.Kill() })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -38,7 +38,7 @@ func startRestoredNode(t *testing.T, binary string) (api, token string) {
 	n.Kill()
 
 	n.Data = dir + "/restored"
-	n.Settings = nodes.Settings{"no_auth": false, "tokens_file": dir + "/tokens"}
+	n.Settings = harness.Settings{"no_auth": false, "tokens_file": dir + "/tokens"}
 	run(t, dir, binary, "restore", "backup", "--data-dir", n.Data, "--node-id", n.Name, "--cluster-advertise", n.Peer)
 	must(t, c.Start())
 	must(t, c.WaitReady(ctx))

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 )
 
 const (
@@ -143,7 +143,7 @@ func (c *cluster) replace(m machine, load *load) {
 // checkCharges repeats all requests, and checks that the provider has charged each of them exactly once.
 func (c *cluster) checkCharges(load *load) {
 	load.repeatAll(c.gateways[0])
-	ledger, err := provider.ReadLedger(c.t.Context(), "http://"+c.gateways[0].ip+":3000")
+	ledger, err := harness.ReadLedger(c.t.Context(), "http://"+c.gateways[0].ip+":3000")
 	if err != nil {
 		c.t.Fatal(err)
 	}

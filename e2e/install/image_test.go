@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 )
 
 const imageSettings = `
@@ -79,7 +79,7 @@ func (s *site) payWithImage(clients shell) {
 	s.host.run("docker kill %s", first)
 	retries := pay(second, "--volumes-from "+first)
 
-	ledger, err := provider.ReadLedger(s.t.Context(), providerURL)
+	ledger, err := harness.ReadLedger(s.t.Context(), providerURL)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -14,9 +14,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // lookAlikes are pairs of accounts whose tenants differ only in their hashes.
@@ -60,7 +60,7 @@ func TestAccountsOfJWTs(t *testing.T) {
 	const secret = "q8Zr4vN1xT6bLk0sWm3YhC7dPj2GfUa9E5oRiV+tHnM="
 	c := rig.NewCluster(t, 1, nil)
 	n := c.Nodes[0]
-	block := rig.GatewaySettings(n.Gateway, rig.NewUpstream(t).URL, nodes.Settings{"match": "POST /pay"})
+	block := rig.GatewaySettings(n.Gateway, rig.NewUpstream(t).URL, harness.Settings{"match": "POST /pay"})
 	block["account"], block["jwt_secret_file"], block["jwt_audience"] = "jwt:sub", rig.WriteFile(t, secret), ""
 	n.Settings["gateway"] = block
 	c.StartNodes()
@@ -135,7 +135,7 @@ func TestErasureIncludesRedirects(t *testing.T) {
 	defer service.Close()
 	c := rig.NewCluster(t, 1, nil)
 	n := c.Nodes[0]
-	block := rig.GatewaySettings(n.Gateway, service.URL, nodes.Settings{"match": "POST /pay"})
+	block := rig.GatewaySettings(n.Gateway, service.URL, harness.Settings{"match": "POST /pay"})
 	block["account"] = "single"
 	n.Settings["gateway"] = block
 	c.StartNodes()

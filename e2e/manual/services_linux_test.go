@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestSharedNameOfOrders starts two services that both have an order 7, and applies the cure in docs/cluster.md.
@@ -20,7 +20,7 @@ func TestSharedNameOfOrders(t *testing.T) {
 	g, node := newGuide(t), rig.StartNode(t, nil)
 	g.exports = "export ONCED_NODES=" + node.API
 	start := func(name, pays string) *rig.Process {
-		service, err := provider.New("127.0.0.1:0", 0)
+		service, err := harness.NewProvider("127.0.0.1:0", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -121,7 +121,7 @@ func (s *site) startNodes(machines ...int) {
 
 // connect starts a gateway with the routes of docs/production.md, in front of a service whose logins are names.
 func (s *site) connect() {
-	charges, err := provider.New("127.0.0.1:0", 0)
+	charges, err := harness.NewProvider("127.0.0.1:0", 0)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // These tests do what operators do, and count the charges. They use only files, signals, commands, and
@@ -36,23 +36,23 @@ var remembersRoutes = sync.OnceValue(func() bool {
 })
 
 // with returns a copy of settings, extended by more.
-func with(settings nodes.Settings, more nodes.Settings) nodes.Settings {
+func with(settings harness.Settings, more harness.Settings) harness.Settings {
 	all := maps.Clone(settings)
 	maps.Copy(all, more)
 	return all
 }
 
 // plainRoute returns a route without a lookup.
-func plainRoute(path string) nodes.Settings { return nodes.Settings{"match": "POST " + path} }
+func plainRoute(path string) harness.Settings { return harness.Settings{"match": "POST " + path} }
 
 // lookupRoute returns a route with a lookup that may ignore accounts.
-func lookupRoute(path, lookup string) nodes.Settings {
+func lookupRoute(path, lookup string) harness.Settings {
 	d := routeTime.String()
-	return with(plainRoute(path), nodes.Settings{"on_unknown": "lookup", "lookup": "GET " + lookup + "/{key}", "timeout": d, "lease": d, "lookup_after": d})
+	return with(plainRoute(path), harness.Settings{"on_unknown": "lookup", "lookup": "GET " + lookup + "/{key}", "timeout": d, "lease": d, "lookup_after": d})
 }
 
 // accountRoute returns a route whose lookup tells accounts apart.
-func accountRoute(path string) nodes.Settings {
+func accountRoute(path string) harness.Settings {
 	route := lookupRoute(path, "/charges")
 	if remembersRoutes() {
 		route["lookup_by_account"] = true
@@ -61,27 +61,27 @@ func accountRoute(path string) nodes.Settings {
 }
 
 // block returns the settings of a gateway in front of the bank, without its address.
-func (b *bank) block(routes ...nodes.Settings) nodes.Settings {
+func (b *bank) block(routes ...harness.Settings) harness.Settings {
 	return rig.GatewaySettings("", b.URL, routes...)
 }
 
 // named returns a gateway block with the name of its service.
-func named(block nodes.Settings, service string) nodes.Settings {
+func named(block harness.Settings, service string) harness.Settings {
 	if !remembersRoutes() {
 		return block
 	}
-	return with(block, nodes.Settings{"service": service})
+	return with(block, harness.Settings{"service": service})
 }
 
 // setGateway gives a process a gateway block for its next start.
-func setGateway(n *nodes.Node, block nodes.Settings) {
-	n.Settings["gateway"] = with(block, nodes.Settings{"addr": n.Gateway})
+func setGateway(n *harness.Node, block harness.Settings) {
+	n.Settings["gateway"] = with(block, harness.Settings{"addr": n.Gateway})
 }
 
 // startWithGateways starts a cluster with a gateway in each node.
-func startWithGateways(t *testing.T, count int, block nodes.Settings) *rig.Cluster {
+func startWithGateways(t *testing.T, count int, block harness.Settings) *rig.Cluster {
 	t.Helper()
-	c := rig.NewCluster(t, count, func(n *nodes.Node) { setGateway(n, block) })
+	c := rig.NewCluster(t, count, func(n *harness.Node) { setGateway(n, block) })
 	startNew(c)
 	return c
 }
@@ -95,10 +95,10 @@ func startNew(c *rig.Cluster) {
 }
 
 // newStandalone returns a gateway without a node, for startStandalone.
-func newStandalone(c *rig.Cluster, name, secretFile string, block nodes.Settings) *nodes.Node {
-	g := &nodes.Node{Name: name, API: rig.FreeAddr(c.T), Gateway: rig.FreeAddr(c.T)}
+func newStandalone(c *rig.Cluster, name, secretFile string, block harness.Settings) *harness.Node {
+	g := &harness.Node{Name: name, API: rig.FreeAddr(c.T), Gateway: rig.FreeAddr(c.T)}
 	g.Log = filepath.Join(c.Dir, name+".log")
-	g.Settings = nodes.Settings{"nodes": strings.Join(c.URLs(), ","), "http_addr": g.API, "gateway_secret_file": secretFile}
+	g.Settings = harness.Settings{"nodes": strings.Join(c.URLs(), ","), "http_addr": g.API, "gateway_secret_file": secretFile}
 	setGateway(g, block)
 	c.T.Cleanup(func() {
 		if g.Kill(); c.T.Failed() {
@@ -109,18 +109,18 @@ func newStandalone(c *rig.Cluster, name, secretFile string, block nodes.Settings
 }
 
 // startStandalone starts a gateway with its current settings, after it has stopped a running one.
-func startStandalone(c *rig.Cluster, g *nodes.Node) *nodes.Node {
+func startStandalone(c *rig.Cluster, g *harness.Node) *harness.Node {
 	c.T.Helper()
-	c.Must(g.Stop(nodes.StopTimeout))
+	c.Must(g.Stop(harness.StopTimeout))
 	writeConfig(c, g, g.Settings)
 	g.Args = []string{cmp.Or(g.Binary, rig.Binary), "gateway", "--config", configOf(g)}
 	c.RestartGateway(g)
 	return g
 }
 
-func configOf(n *nodes.Node) string { return strings.TrimSuffix(n.Log, ".log") + ".yaml" }
+func configOf(n *harness.Node) string { return strings.TrimSuffix(n.Log, ".log") + ".yaml" }
 
-func writeConfig(c *rig.Cluster, n *nodes.Node, settings nodes.Settings) {
+func writeConfig(c *rig.Cluster, n *harness.Node, settings harness.Settings) {
 	c.T.Helper()
 	text, err := yaml.Marshal(settings)
 	c.Must(err)
@@ -130,10 +130,10 @@ func writeConfig(c *rig.Cluster, n *nodes.Node, settings nodes.Settings) {
 var reloadResult = regexp.MustCompile(`.*(reloaded the routes|reload failed).*`)
 
 // reloadGateway changes the gateway block of a running process, and returns the result in its log.
-func reloadGateway(c *rig.Cluster, n *nodes.Node, block nodes.Settings) (line string) {
+func reloadGateway(c *rig.Cluster, n *harness.Node, block harness.Settings) (line string) {
 	c.T.Helper()
 	setGateway(n, block)
-	var file nodes.Settings
+	var file harness.Settings
 	c.Must(yaml.Unmarshal(rig.ContentOf(c.T, configOf(n)), &file))
 	writeConfig(c, n, with(file, n.Settings))
 	rig.Eventually(c.T, func() error {
@@ -162,13 +162,13 @@ func acceptRoutes(c *rig.Cluster, texts ...string) {
 }
 
 // awaitLog waits until a process has logged the texts.
-func awaitLog(t *testing.T, n *nodes.Node, texts ...string) {
+func awaitLog(t *testing.T, n *harness.Node, texts ...string) {
 	t.Helper()
 	rig.Eventually(t, func() error { return rig.ContainsAll(n.LogTail(1000), texts...) })
 }
 
 // wantRefused verifies that a gateway responds to payments with 503, and does not charge for them.
-func (b *bank) wantRefused(t *testing.T, list []payment, g *nodes.Node) {
+func (b *bank) wantRefused(t *testing.T, list []payment, g *harness.Node) {
 	t.Helper()
 	for _, p := range list {
 		before := b.count(p)

@@ -19,8 +19,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // This file has the service and the clients of these tests.
@@ -37,7 +36,7 @@ func payments(path, prefix string) (list []payment) {
 }
 
 // send sends the payment once. It has what each setting of a route needs to identify it.
-func (p payment) send(g *nodes.Node) rig.Reply {
+func (p payment) send(g *harness.Node) rig.Reply {
 	body := fmt.Sprintf(`{"order":%q,"amount":1.0,"note":"n"}`, p.key)
 	r, err := http.NewRequest(http.MethodPost, "http://"+g.Gateway+p.path, io.NopCloser(strings.NewReader(body))) // net/http cannot repeat it
 	if err != nil {
@@ -59,7 +58,7 @@ func (p payment) send(g *nodes.Node) rig.Reply {
 func (p payment) receipt() string { return fmt.Sprintf("charge 1 for %s of %s", p.key, p.account) }
 
 // settle repeats the payment, on one gateway after the other, until a response is final.
-func (p payment) settle(gateways ...*nodes.Node) rig.Reply {
+func (p payment) settle(gateways ...*harness.Node) rig.Reply {
 	end := time.Now().Add(rig.Timeout)
 	for i := rig.Choices.IntN(len(gateways)); ; i++ {
 		r := p.send(gateways[i%len(gateways)])
@@ -166,7 +165,7 @@ func (b *bank) count(p payment) (n int) {
 }
 
 // startSlow sends payments that stay in flight at the bank until finishSlow.
-func (b *bank) startSlow(list []payment, gateways ...*nodes.Node) {
+func (b *bank) startSlow(list []payment, gateways ...*harness.Node) {
 	b.t.Helper()
 	var sending sync.WaitGroup
 	for i, p := range list {
@@ -174,7 +173,7 @@ func (b *bank) startSlow(list []payment, gateways ...*nodes.Node) {
 		sending.Go(func() {
 			for b.count(p) == 0 && b.t.Context().Err() == nil {
 				p.send(gateways[i%len(gateways)])
-				_ = load.Sleep(b.t.Context(), 100*time.Millisecond)
+				_ = harness.Sleep(b.t.Context(), 100*time.Millisecond)
 			}
 		})
 	}
@@ -194,11 +193,11 @@ func (b *bank) finishSlow(began time.Time) {
 }
 
 // wantOnce settles payments. Each must get the receipt of its only charge.
-func (b *bank) wantOnce(t *testing.T, list []payment, gateways ...*nodes.Node) {
+func (b *bank) wantOnce(t *testing.T, list []payment, gateways ...*harness.Node) {
 	t.Helper()
 	var mu sync.Mutex
 	wrong := map[string][]string{}
-	load.Run(t.Context(), load.Options{Callers: 10, Count: len(list)}, func(_ context.Context, _, i int) error {
+	harness.RunLoad(t.Context(), harness.LoadOptions{Callers: 10, Count: len(list)}, func(_ context.Context, _, i int) error {
 		p := list[i]
 		r := p.settle(gateways...)
 		mu.Lock()
@@ -232,7 +231,7 @@ func (b *bank) judge(p payment, r rig.Reply) string {
 // crowd makes new payments for two accounts, which use the same keys, and repeats earlier ones.
 type crowd struct {
 	bank     *bank
-	gateways []*nodes.Node
+	gateways []*harness.Node
 	cancel   context.CancelFunc
 	done     sync.WaitGroup
 
@@ -242,12 +241,12 @@ type crowd struct {
 	wrong []string
 }
 
-func (b *bank) startCrowd(path string, gateways ...*nodes.Node) *crowd {
+func (b *bank) startCrowd(path string, gateways ...*harness.Node) *crowd {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	c := &crowd{bank: b, gateways: gateways, cancel: cancel}
 	for caller := range 16 {
 		c.done.Go(func() {
-			for i := 0; load.Sleep(ctx, 50*time.Millisecond) == nil; i++ {
+			for i := 0; harness.Sleep(ctx, 50*time.Millisecond) == nil; i++ {
 				c.pay(payment{[]string{"ann", "bob"}[caller%2], path, fmt.Sprint("order-", caller/2, "-", i)})
 			}
 		})

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestMistakeAcceptedScope changes the scope on the gateways of three nodes while clients pay and retry, and kills the
@@ -19,7 +19,7 @@ func TestMistakeAcceptedScope(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	c := startWithGateways(t, 3, named(b.block(accountRoute("/pay")), "shop"))
-	changed := named(b.block(with(accountRoute("/pay"), nodes.Settings{"scope": "route"})), "shop")
+	changed := named(b.block(with(accountRoute("/pay"), harness.Settings{"scope": "route"})), "shop")
 	payers := b.startCrowd("/pay", c.Nodes...)
 	payers.wait()
 	reloadGateway(c, c.Nodes[0], changed)
@@ -43,13 +43,13 @@ func TestMistakeAcceptedSecret(t *testing.T) {
 	t.Parallel()
 	b, c := newBank(t), rig.NewCluster(t, 3, nil)
 	startNew(c)
-	block := with(named(b.block(accountRoute("/pay")), "shop"), nodes.Settings{"account": "authorization"})
+	block := with(named(b.block(accountRoute("/pay")), "shop"), harness.Settings{"account": "authorization"})
 	old, next := rig.NewSecret(t), rig.NewSecret(t)
-	var gateways []*nodes.Node
+	var gateways []*harness.Node
 	for i := range 3 {
 		gateways = append(gateways, startStandalone(c, newStandalone(c, fmt.Sprint("g", i+1), old, block)))
 	}
-	change := func(g *nodes.Node) {
+	change := func(g *harness.Node) {
 		g.Settings["gateway_secret_file"] = next
 		startStandalone(c, g)
 	}
@@ -72,7 +72,7 @@ func TestMistakeAcceptedSecret(t *testing.T) {
 
 // acceptInFlight accepts the change that the first gateway asks for, while payments of the others are in flight at the
 // bank. It returns the result of retryMeanwhile for them.
-func (b *bank) acceptInFlight(c *rig.Cluster, gateways []*nodes.Node, setting string) (verify func()) {
+func (b *bank) acceptInFlight(c *rig.Cluster, gateways []*harness.Node, setting string) (verify func()) {
 	b.t.Helper()
 	list := payments("/pay", "slow")
 	b.startSlow(list, gateways[1:]...)
@@ -87,23 +87,23 @@ func TestMistakeReload(t *testing.T) {
 	t.Parallel()
 	b, route := newBank(t), plainRoute("/orders/{id}/pay")
 	original := b.block(route)
-	changing := func(option string, value any) nodes.Settings {
-		return b.block(with(route, nodes.Settings{option: value}))
+	changing := func(option string, value any) harness.Settings {
+		return b.block(with(route, harness.Settings{option: value}))
 	}
 	c := startWithGateways(t, 1, original)
 	n := c.Nodes[0]
 	for _, change := range []struct {
 		name    string
-		block   nodes.Settings
+		block   harness.Settings
 		refused string // the option that the log names
 	}{
 		{"scope", changing("scope", "route"), "scope"},
-		{"tenant", with(original, nodes.Settings{"account": "single"}), "account"},
+		{"tenant", with(original, harness.Settings{"account": "single"}), "account"},
 		{"key_from", changing("key_from", []string{"body:/order"}), "key_from"},
 		{"acp", changing("contract", "acp"), "contract"},
-		{"fingerprint", changing("fingerprint", nodes.Settings{"ignore_fields": []string{"/note"}}), "fingerprint"},
+		{"fingerprint", changing("fingerprint", harness.Settings{"ignore_fields": []string{"/note"}}), "fingerprint"},
 		{"timeout", changing("timeout", "45s"), ""},
-		{"new-route", b.block(route, with(plainRoute("/refunds"), nodes.Settings{"scope": "route"})), ""},
+		{"new-route", b.block(route, with(plainRoute("/refunds"), harness.Settings{"scope": "route"})), ""},
 		{"variable", changing("match", "POST /orders/{order}/pay"), ""},
 		{"stripe", changing("contract", "stripe"), ""},
 		{"service", named(original, "shop"), ""},
@@ -137,7 +137,7 @@ func TestMistakeAcceptedFingerprint(t *testing.T) {
 	c := startWithGateways(t, 1, b.block(plainRoute("/pay")))
 	n := c.Nodes[0]
 	b.wantOnce(t, []payment{p}, n)
-	reloadGateway(c, n, b.block(with(plainRoute("/pay"), nodes.Settings{"fingerprint": nodes.Settings{"body": "raw"}})))
+	reloadGateway(c, n, b.block(with(plainRoute("/pay"), harness.Settings{"fingerprint": harness.Settings{"body": "raw"}})))
 	acceptRoutes(c, "fingerprint")
 	rig.Eventually(t, func() error {
 		r := p.settle(n)
@@ -161,7 +161,7 @@ func TestMistakeRestart(t *testing.T) {
 	b.wantOnce(t, paid, c.Nodes...)
 	changed, same, gone := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	c.Kill(changed, gone)
-	setGateway(changed, b.block(with(plainRoute("/pay"), nodes.Settings{"scope": "route"}), plainRoute("/refund")))
+	setGateway(changed, b.block(with(plainRoute("/pay"), harness.Settings{"scope": "route"}), plainRoute("/refund")))
 	c.StartNodes(changed)
 
 	b.wantOnce(t, payments("/refund", "refund"), changed)
@@ -178,13 +178,13 @@ func TestMistakeOtherSecret(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, 1, nil)
 	startNew(c)
-	start := func(name string, block nodes.Settings) *nodes.Node {
-		return startStandalone(c, newStandalone(c, name, rig.NewSecret(t), with(block, nodes.Settings{"account": "authorization"})))
+	start := func(name string, block harness.Settings) *harness.Node {
+		return startStandalone(c, newStandalone(c, name, rig.NewSecret(t), with(block, harness.Settings{"account": "authorization"})))
 	}
 	const doubt = "runs with other settings than live keys"
 
 	// Separate services share a cluster, and can use the same keys.
-	share := func(path string, name func(nodes.Settings, string) nodes.Settings) (gateways []*nodes.Node) {
+	share := func(path string, name func(harness.Settings, string) harness.Settings) (gateways []*harness.Node) {
 		banks := []*bank{newBank(t), newBank(t)}
 		for round := range 2 {
 			for i, b := range banks {
@@ -201,7 +201,7 @@ func TestMistakeOtherSecret(t *testing.T) {
 			t.Errorf("services with different names get a warning:\n%s", text)
 		}
 	}
-	share("/unnamed", func(block nodes.Settings, _ string) nodes.Settings { return block })
+	share("/unnamed", func(block harness.Settings, _ string) harness.Settings { return block })
 
 	b, paid := newBank(t), payments("/pay", "paid")
 	g := start("shop", named(b.block(plainRoute("/pay")), "shop"))
@@ -228,7 +228,7 @@ func TestMistakeGrowth(t *testing.T) {
 // writes the keys, or "" for the usual one.
 func grow(t *testing.T, writer string) {
 	b := newBank(t)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { setGateway(n, b.block(lookupRoute("/charge", "/charges"))) })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { setGateway(n, b.block(lookupRoute("/charge", "/charges"))) })
 	first, paid := c.Nodes[0], payments("/charge", "single")
 	first.Binary = writer
 	startNew(c)

@@ -9,12 +9,12 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // combineWith uses a node of an earlier release, which takes only the batches of one tenant.
 func combineWith(t *testing.T, binary string) {
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Binary = binary })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Binary = binary })
 	c.StartNodes()
 	c.UntilCombined(func() {
 		rig.Together(func(int) { rig.RunAndReplay(t, c.Keeper, onced.ID{Tenant: "acme", Key: onced.Key(rand.Text())}) })

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestMistakeRestore restores an older backup while clients pay and retry, and kills the new leader during the gap. Some
@@ -50,7 +50,7 @@ func TestMistakeRestore(t *testing.T) {
 }
 
 // retryMeanwhile retries payments in the background. It returns a function that verifies that each was charged once.
-func (b *bank) retryMeanwhile(list []payment, gateways ...*nodes.Node) (verify func()) {
+func (b *bank) retryMeanwhile(list []payment, gateways ...*harness.Node) (verify func()) {
 	done := make(chan string, len(list))
 	for _, p := range list {
 		go func() { done <- b.judge(p, p.settle(gateways...)) }()
@@ -100,7 +100,7 @@ func TestMistakeRecover(t *testing.T) {
 	b.wantOnce(t, append(missed, unclear, shared, separate), c.Except(n)...)
 	c.Kill()
 	recovered := rig.Run(t, "recover", "--data-dir", n.Data, "--node-id", n.Name, "--yes", clusterID).Want(t, 0)
-	c.Nodes = []*nodes.Node{n}
+	c.Nodes = []*harness.Node{n}
 	c.StartNodes()
 
 	t.Run("retries", func(t *testing.T) { b.wantOnce(t, missed, n) })

@@ -10,16 +10,16 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // withOncePer returns a route whose guard reads the order of a payment.
-func withOncePer(route nodes.Settings) nodes.Settings {
-	return with(route, nodes.Settings{"labels": nodes.Settings{"order": "body:/order"}, "once_per": "order"})
+func withOncePer(route harness.Settings) harness.Settings {
+	return with(route, harness.Settings{"labels": harness.Settings{"order": "body:/order"}, "once_per": "order"})
 }
 
 // wantNewKeyGets pays again with a new key, and verifies that a gateway refuses that with a status and a text.
-func (b *bank) wantNewKeyGets(t *testing.T, p payment, g *nodes.Node, status int, text string) {
+func (b *bank) wantNewKeyGets(t *testing.T, p payment, g *harness.Node, status int, text string) {
 	t.Helper()
 	rig.Eventually(t, func() error { // A node can be without a leader for a moment.
 		r, err := http.NewRequest(http.MethodPost, "http://"+g.Gateway+p.path, strings.NewReader(fmt.Sprintf(`{"order":%q}`, p.key)))
@@ -50,7 +50,7 @@ func TestMistakeGuardRollout(t *testing.T) {
 	b, secret, c := newBank(t), rig.NewSecret(t), rig.NewCluster(t, 1, nil)
 	startNew(c)
 	plain, guarded := named(b.block(accountRoute("/pay")), "shop"), named(b.block(withOncePer(accountRoute("/pay"))), "shop")
-	var gateways []*nodes.Node
+	var gateways []*harness.Node
 	for i := range 3 {
 		gateways = append(gateways, startStandalone(c, newStandalone(c, fmt.Sprint("g", i+1), secret, plain)))
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // procedureBlocks returns the code blocks between a heading of the manual and the next one.
@@ -40,7 +40,7 @@ func TestReplaceToken(t *testing.T) {
 		secrets, lines = append(secrets, secret), lines+line
 	}
 	file := t.TempDir() + "/tokens"
-	c := rig.SecuredCluster{Cluster: rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings["no_auth"], n.Settings["tokens_file"] = false, file }), Root: secrets[0]}
+	c := rig.SecuredCluster{Cluster: rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings["no_auth"], n.Settings["tokens_file"] = false, file }), Root: secrets[0]}
 	c.Save(file, lines)
 	c.StartNodes()
 	charges := 0
@@ -75,11 +75,11 @@ func TestSellWithoutMajority(t *testing.T) {
 	t.Parallel()
 	steps := procedureBlocks(t, "docs/rollout.md", "Sell without a majority", 2)
 	b := newBank(t)
-	block := func(more nodes.Settings) nodes.Settings {
+	block := func(more harness.Settings) harness.Settings {
 		return named(b.block(with(accountRoute("/pay"), more), plainRoute("/plain")), "shop")
 	}
 	secret := t.TempDir() + "/secret"
-	c := rig.NewCluster(t, 3, func(n *nodes.Node) {
+	c := rig.NewCluster(t, 3, func(n *harness.Node) {
 		setGateway(n, block(nil))
 		n.Settings["gateway_secret_file"], n.Settings["request_timeout"] = secret, "2s"
 	})
@@ -87,8 +87,8 @@ func TestSellWithoutMajority(t *testing.T) {
 	startNew(c)
 	edge := newStandalone(c, "edge", secret, block(nil))
 	edge.Settings["request_timeout"] = "2s"
-	gateways := []*nodes.Node{c.Nodes[0], startStandalone(c, edge)}
-	reload := func(more nodes.Settings) {
+	gateways := []*harness.Node{c.Nodes[0], startStandalone(c, edge)}
+	reload := func(more harness.Settings) {
 		for _, g := range gateways {
 			c.Must(rig.ContainsAll(reloadGateway(c, g, block(more)), "reloaded the routes"))
 		}
@@ -98,7 +98,7 @@ func TestSellWithoutMajority(t *testing.T) {
 	c.Nodes[1].Kill()
 	c.Nodes[2].Kill()
 
-	var observe []nodes.Settings
+	var observe []harness.Settings
 	c.Must(yaml.Unmarshal([]byte(steps[0]), &observe))
 	reload(observe[0])
 	for i := range 10 {

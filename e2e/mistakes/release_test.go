@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -56,7 +56,7 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 				return
 			}
 
-			reloadGateway(c, current, named(b.block(with(accountRoute("/pay"), nodes.Settings{"scope": "route"})), "shop"))
+			reloadGateway(c, current, named(b.block(with(accountRoute("/pay"), harness.Settings{"scope": "route"})), "shop"))
 			acceptRoutes(c, "scope")
 			later := payments("/pay", "later")
 			b.wantOnce(t, later, current) // From then on, the gateway has the new settings.
@@ -69,15 +69,15 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 }
 
 // withOldNames changes a gateway block to the only names that releases before 1.0.0 know, and returns it.
-func withOldNames(block nodes.Settings) nodes.Settings {
-	rename := func(settings nodes.Settings, name, old string) {
+func withOldNames(block harness.Settings) harness.Settings {
+	rename := func(settings harness.Settings, name, old string) {
 		if value, ok := settings[name]; ok {
 			settings[old] = value
 			delete(settings, name)
 		}
 	}
 	rename(block, "account", "tenant")
-	for _, route := range block["routes"].([]nodes.Settings) {
+	for _, route := range block["routes"].([]harness.Settings) {
 		rename(route, "lookup", "probe")
 		rename(route, "lookup_after", "probe_after")
 		if route["on_unknown"] == "lookup" {

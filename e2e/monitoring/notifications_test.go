@@ -16,7 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -55,7 +55,7 @@ func TestNotifications(t *testing.T) {
 		}
 	}))
 	t.Cleanup(server.Close)
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		n.Settings["notify_url"] = "http://onced:hidden@" + server.Listener.Addr().String() + "/hidden?token=hidden"
 		n.Settings["notify_secret_file"], n.Settings["notify_after"], n.Settings["log_level"] = secretFile, "1s", "debug"
 	})
@@ -135,7 +135,7 @@ func TestNotifications(t *testing.T) {
 		}
 		return nil
 	})
-	for n, want := range map[*nodes.Node]float64{c.Nodes[0]: 1, n3: 0} {
+	for n, want := range map[*harness.Node]float64{c.Nodes[0]: 1, n3: 0} {
 		m, err := n.Metrics(t.Context())
 		if got, ok := m["onced_notifications_enabled"]; !ok || got != want {
 			t.Errorf("onced_notifications_enabled of %s is %g (%v), want %g", n.Name, got, err, want)
@@ -169,7 +169,7 @@ func TestNotificationSecretRotates(t *testing.T) {
 		}
 	}))
 	t.Cleanup(server.Close)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) {
+	c := rig.NewCluster(t, 1, func(n *harness.Node) {
 		n.Settings["notify_url"], n.Settings["notify_secret_file"], n.Settings["notify_after"] = server.URL, file, "1s"
 	})
 	library := rig.StartSigner(c, "node", "-e", rig.NodeSigner)

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/collector"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -39,27 +39,27 @@ func TestPrometheus(t *testing.T) {
 	u, traces, blobs := rig.NewUpstream(t), collector.New(t), t.TempDir()
 	cert, key := filepath.Join(t.TempDir(), "cert"), filepath.Join(t.TempDir(), "key")
 	certtest.New(t).Issue(t, cert, key, "localhost", time.Now().Add(-time.Minute))
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		gateway := rig.GatewaySettings(n.Gateway, u.URL,
-			nodes.Settings{"match": "POST /slow/{name}", "timeout": "1s", "max_concurrent": 1, "on_unknown": "lookup", "lookup": "GET /slow/{key}"},
-			nodes.Settings{"match": "POST /large/{name}", "max_response": "1KiB"},
-			nodes.Settings{"match": "POST /bad/gateway", "wait": "0s"},
-			nodes.Settings{"match": "POST /only", "fingerprint": nodes.Settings{"only_fields": []string{"body:/id"}}},
-			nodes.Settings{"match": "POST /{path}"})
-		gateway["blobs"] = nodes.Settings{"dir": blobs}
+			harness.Settings{"match": "POST /slow/{name}", "timeout": "1s", "max_concurrent": 1, "on_unknown": "lookup", "lookup": "GET /slow/{key}"},
+			harness.Settings{"match": "POST /large/{name}", "max_response": "1KiB"},
+			harness.Settings{"match": "POST /bad/gateway", "wait": "0s"},
+			harness.Settings{"match": "POST /only", "fingerprint": harness.Settings{"only_fields": []string{"body:/id"}}},
+			harness.Settings{"match": "POST /{path}"})
+		gateway["blobs"] = harness.Settings{"dir": blobs}
 		if n.Name == "n3" {
 			gateway["tls_cert"], gateway["tls_key"] = cert, key
 		}
-		n.Settings = nodes.Settings{"gateway": gateway, "redis_addr": n.Redis, "backup_dir": t.TempDir(), "trace_endpoint": traces.URL, "trace_ratio": 1}
+		n.Settings = harness.Settings{"gateway": gateway, "redis_addr": n.Redis, "backup_dir": t.TempDir(), "trace_endpoint": traces.URL, "trace_ratio": 1}
 	})
-	n1, standalone := c.Nodes[0], c.StartGateway(u.URL, nodes.Settings{"match": "POST /{path}"})
+	n1, standalone := c.Nodes[0], c.StartGateway(u.URL, harness.Settings{"match": "POST /{path}"})
 	p := startPrometheus(c, standalone)
 	causeRareEvents(c, u, blobs)
 	orders := 0
 	p.load = func() {
 		orders++
 		rig.Post(n1.API, "/v1/batch", "", `{"operations":[{"op":"release","key":"absent","token":1}]}`)
-		for _, g := range []*nodes.Node{n1, standalone, n1} {
+		for _, g := range []*harness.Node{n1, standalone, n1} {
 			rig.Charge(g.Gateway, fmt.Sprintf("/%s-%d", g.Name, orders))
 		}
 	}
@@ -133,7 +133,7 @@ type prometheus struct {
 }
 
 // startPrometheus starts Prometheus with the configuration in the documentation, but with shorter intervals and without TLS.
-func startPrometheus(c *rig.Cluster, gateway *nodes.Node) *prometheus {
+func startPrometheus(c *rig.Cluster, gateway *harness.Node) *prometheus {
 	_, config, _ := strings.Cut(string(rig.ContentOf(c.T, "../../docs/monitoring.md")), "```yaml\n")
 	config, _, _ = strings.Cut(config, "```")
 	config = strings.NewReplacer("10.0.0.1:8480", c.Nodes[0].API, "10.0.0.2:8480", c.Nodes[1].API, "10.0.0.3:8480", c.Nodes[2].API,
@@ -141,17 +141,17 @@ func startPrometheus(c *rig.Cluster, gateway *nodes.Node) *prometheus {
 	for name, content := range map[string][]byte{"prometheus.yaml": []byte(config), "alerts.yaml": rig.ContentOf(c.T, alertsFile), "onced-token": []byte("any")} {
 		c.Must(os.WriteFile(filepath.Join(c.Dir, name), content, 0o600))
 	}
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	c.Must(err)
 	base := filepath.Join(c.Dir, "prometheus")
-	server := &nodes.Node{Name: "prometheus", API: addr, Process: nodes.Process{Log: base + ".log", Args: []string{
+	server := &harness.Node{Name: "prometheus", API: addr, Process: harness.Process{Log: base + ".log", Args: []string{
 		"prometheus", "--config.file", base + ".yaml", "--storage.tsdb.path", base, "--web.listen-address", addr, "--enable-feature=exemplar-storage",
 	}}}
 	c.Must(server.Process.Start())
 	c.T.Cleanup(server.Kill)
 	rig.Eventually(c.T, func() error {
 		if !server.Running() {
-			return nodes.Permanent(fmt.Errorf("prometheus has ended:\n%s", server.LogTail(5)))
+			return harness.Permanent(fmt.Errorf("prometheus has ended:\n%s", server.LogTail(5)))
 		}
 		return server.Get(c.T.Context(), "/-/ready", nil)
 	})

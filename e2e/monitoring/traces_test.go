@@ -14,8 +14,8 @@ import (
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/collector"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // clientSpan is the span of the client that sends a traced request.
@@ -26,11 +26,11 @@ func TestTraces(t *testing.T) {
 	t.Parallel()
 	u, received := rig.NewUpstream(t), collector.New(t)
 	env := []string{"ONCED_TRACE_ENDPOINT=" + received.URL, "ONCED_TRACE_RATIO=0", "OTEL_BSP_SCHEDULE_DELAY=20"}
-	routes := []nodes.Settings{
+	routes := []harness.Settings{
 		{"match": "POST /slow/{name}", "timeout": "1s", "on_unknown": "lookup", "lookup": "GET /lookup/{key}", "lookup_after": "1h"},
 		{"match": "POST /{path}"},
 	}
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		n.Env = env
 		n.Settings["election_timeout"] = "2s" // An election would add spans.
 		n.Settings["gateway"] = rig.GatewaySettings(n.Gateway, u.URL, routes...)
@@ -102,7 +102,7 @@ func TestTraces(t *testing.T) {
 
 // claimRoutes runs an operation that is not traced. A gateway's first one reserves twice if it arrives before the cluster
 // has judged the routes.
-func claimRoutes(t *testing.T, n *nodes.Node) {
+func claimRoutes(t *testing.T, n *harness.Node) {
 	t.Helper()
 	if r := rig.Charge(n.Gateway, "/first-"+n.Name); r.Status != http.StatusCreated {
 		t.Fatalf("the first request to %s: %s", n.Name, r)
@@ -122,7 +122,7 @@ func sendTraced(t *testing.T, addr, path string) string {
 	return trace
 }
 
-func wantExemplars(t *testing.T, n *nodes.Node, trace string, histograms ...string) {
+func wantExemplars(t *testing.T, n *harness.Node, trace string, histograms ...string) {
 	t.Helper()
 	rig.Eventually(t, func() error {
 		text := rig.Fetch(t, http.MethodGet, "http://"+n.API+"/metrics", "", http.Header{"Accept": {"application/openmetrics-text"}})

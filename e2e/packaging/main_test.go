@@ -22,7 +22,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -186,7 +186,7 @@ func startNode(t *testing.T, binary, role string) []string {
 	s := newProject(t)
 	token, line, _ := strings.Cut(s.run(t, `"$1" token new --tenant default --role "$2" --name test`, binary, role), "\n")
 	s.write(t, "tokens", line+"\n")
-	c, err := nodes.New(nodes.Options{Binary: binary, Dir: s.dir, Count: 1, Configure: func(n *nodes.Node) {
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: s.dir, Count: 1, Configure: func(n *harness.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"] = false, filepath.Join(s.dir, "tokens")
 	}})
 	must(t, err)

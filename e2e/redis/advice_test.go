@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // redisClients lists the clients that the docs advise on.
@@ -59,7 +59,7 @@ func testRedisResending(t *testing.T, form rig.Form) {
 			names = append(names, client.library+" once", client.library+" resend", client.library+" unique")
 		}
 	}
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings["redis_addr"] = n.Redis })
 	c.StartNodes()
 	r := startRelay(t, c.Nodes[0].Redis)
 	for i, a := range startRedisApps(t, r.env, names...) {

@@ -19,8 +19,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -31,7 +30,7 @@ const (
 
 // redisApp is a running program from the directory apps. The test plays its customers and its bank.
 type redisApp struct {
-	nodes.Process
+	harness.Process
 	t                *testing.T
 	library, setting string
 	lines            []*bufio.ReadWriter // one connection for each customer
@@ -229,7 +228,7 @@ func (a *redisApp) pay(ctx context.Context, customer int, o *redisOrder) (busy b
 		case result != "declined" && !strings.HasPrefix(result, "error "):
 			return false, fmt.Errorf("the result of %s is %q, which is not one of its charges", o.name, result)
 		}
-		if load.Sleep(ctx, 50*time.Millisecond) != nil {
+		if harness.Sleep(ctx, 50*time.Millisecond) != nil {
 			return false, nil
 		}
 	}
@@ -237,7 +236,7 @@ func (a *redisApp) pay(ctx context.Context, customer int, o *redisOrder) (busy b
 
 // shop lets customers pay until the context ends. Two of them send each order at about the same time.
 func (a *redisApp) shop(ctx context.Context) {
-	r := load.Run(ctx, load.Options{Callers: redisCustomers, Duration: time.Hour}, func(ctx context.Context, customer, _ int) error {
+	r := harness.RunLoad(ctx, harness.LoadOptions{Callers: redisCustomers, Duration: time.Hour}, func(ctx context.Context, customer, _ int) error {
 		var o *redisOrder
 		a.locked(func() {
 			if a.next++; a.next%2 == 1 {
@@ -256,7 +255,7 @@ func (a *redisApp) shop(ctx context.Context) {
 // count sends each order once more, while nothing else runs. An order that is still in progress is stuck.
 func (a *redisApp) count() redisCounts {
 	c := redisCounts{orders: len(a.orders)}
-	r := load.Run(a.t.Context(), load.Options{Callers: redisCustomers, Count: c.orders}, func(ctx context.Context, customer, i int) error {
+	r := harness.RunLoad(a.t.Context(), harness.LoadOptions{Callers: redisCustomers, Count: c.orders}, func(ctx context.Context, customer, i int) error {
 		ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 		defer cancel()
 		o := a.orders[i]
@@ -295,7 +294,7 @@ func waitForOrders(t *testing.T, apps []*redisApp) {
 				}
 			})
 			if !a.Running() {
-				return nodes.Permanent(fmt.Errorf("%s has ended", a))
+				return harness.Permanent(fmt.Errorf("%s has ended", a))
 			}
 		}
 		return err

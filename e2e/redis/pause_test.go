@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -22,7 +22,7 @@ import (
 func TestRedisDeleteAtFrozenNode(t *testing.T) {
 	t.Parallel()
 	modules := testenv.NodeModules(t, "ioredis")
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Settings["redis_addr"] = n.Redis })
 	leader := c.AwaitLeader()
 	frozen := c.Except(leader)[0]
 	var keys []string

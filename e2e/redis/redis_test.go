@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -42,7 +42,7 @@ func TestRedisRollingRestart(t *testing.T) {
 	t.Parallel()
 	port := rig.FreePort(t)
 	var hosts []string
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		hosts = append(hosts, "127.0.0."+n.Name[1:])
 		n.Settings["redis_addr"] = hosts[len(hosts)-1] + ":" + port
 	})
@@ -51,7 +51,7 @@ func TestRedisRollingRestart(t *testing.T) {
 	var restarts []func()
 	for _, n := range c.Nodes {
 		restarts = append(restarts, func() {
-			c.Must(n.Stop(nodes.StopTimeout))
+			c.Must(n.Stop(harness.StopTimeout))
 			waitForOrders(t, apps)
 			c.StartNodes(n)
 		})
@@ -80,7 +80,7 @@ func TestRedisStuckKeys(t *testing.T) {
 				t.Fatalf("the docs have no valid setting: %q", line)
 			}
 			setting["lease"] = "1s"
-			c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"], n.Settings["redis_in_flight"] = n.Redis, setting })
+			c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings["redis_addr"], n.Settings["redis_in_flight"] = n.Redis, setting })
 			c.StartNodes()
 			n := c.Nodes[0]
 			for _, a := range startRedisApps(t, []string{"REDIS_URL=redis://" + n.Redis}, names...) {
@@ -111,7 +111,7 @@ func TestRedisLaravelQueue(t *testing.T) {
 	testenv.Programs(t, "redis-server", "redis-cli")
 	port := rig.FreePort(t)
 	rig.StartRedis(t, "127.0.0.1", port)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings["redis_addr"] = n.Redis })
 	c.StartNodes()
 	waitForRedis(t, port, "server", "redis_version")
 	use := func(defaultServer string) rig.Output {

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // relay is a TCP load balancer that sends new connections to the server that the test chooses. They wait while that
@@ -45,7 +45,7 @@ func startRelay(t *testing.T, target string) *relay {
 func (r *relay) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
 	var server net.Conn
-	if nodes.Poll(ctx, func() (err error) {
+	if harness.Poll(ctx, func() (err error) {
 		server, err = net.Dial("tcp", r.target.Load().(string))
 		return err
 	}) != nil {
@@ -88,12 +88,12 @@ type redisCluster struct {
 }
 
 func startRedisCluster(t *testing.T) redisCluster {
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Settings["redis_addr"] = n.Redis })
 	return redisCluster{c, startRelay(t, c.AwaitLeader().Redis)}
 }
 
 // replaceLeader applies a fault to the leader, sends new connections to its successor, and returns the old leader.
-func (c redisCluster) replaceLeader(fault func(*nodes.Node)) *nodes.Node {
+func (c redisCluster) replaceLeader(fault func(*harness.Node)) *harness.Node {
 	old := c.AwaitLeader()
 	c.target.Store("")
 	fault(old)
@@ -101,15 +101,15 @@ func (c redisCluster) replaceLeader(fault func(*nodes.Node)) *nodes.Node {
 	return old
 }
 
-func (c redisCluster) killLeader() { c.StartNodes(c.replaceLeader((*nodes.Node).Kill)) }
+func (c redisCluster) killLeader() { c.StartNodes(c.replaceLeader((*harness.Node).Kill)) }
 
 func (c redisCluster) restartLeader() {
-	c.StartNodes(c.replaceLeader(func(n *nodes.Node) { c.Must(n.Stop(nodes.StopTimeout)) }))
+	c.StartNodes(c.replaceLeader(func(n *harness.Node) { c.Must(n.Stop(harness.StopTimeout)) }))
 }
 
 // freezeLeader stops the leader with SIGSTOP until it has a successor and meanwhile has returned.
 func (c redisCluster) freezeLeader(meanwhile func()) {
-	old := c.replaceLeader(func(n *nodes.Node) { c.Must(n.Signal(syscall.SIGSTOP)) })
+	old := c.replaceLeader(func(n *harness.Node) { c.Must(n.Signal(syscall.SIGSTOP)) })
 	meanwhile()
 	c.Must(old.Signal(syscall.SIGCONT))
 	c.StartNodes(old)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestErasedResponses verifies that the gateway and the clients of each release refuse a retry whose response was erased,
@@ -19,7 +19,7 @@ func TestErasedResponses(t *testing.T) {
 	for _, r := range released {
 		t.Run(string(r), func(t *testing.T) {
 			next := current(t).onced
-			cluster, err := nodes.New(nodes.Options{Binary: next, Dir: t.TempDir(), Count: 1})
+			cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: next, Dir: t.TempDir(), Count: 1})
 			must(t, err)
 			t.Cleanup(func() { cluster.Kill() })
 			must(t, cluster.Start())

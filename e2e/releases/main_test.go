@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -74,24 +74,24 @@ func eventually(t *testing.T, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	must(t, nodes.Poll(ctx, check))
+	must(t, harness.Poll(ctx, check))
 }
 
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	must(t, err)
 	return addr
 }
 
 // spawn starts a process that ends with the test.
-func spawn(t *testing.T, args ...string) *nodes.Process {
+func spawn(t *testing.T, args ...string) *harness.Process {
 	t.Helper()
-	return start(t, &nodes.Process{Args: args})
+	return start(t, &harness.Process{Args: args})
 }
 
 // start is spawn for a process that needs more than arguments.
-func start(t *testing.T, p *nodes.Process) *nodes.Process {
+func start(t *testing.T, p *harness.Process) *harness.Process {
 	t.Helper()
 	p.Log = filepath.Join(t.TempDir(), "log")
 	must(t, p.Start())
@@ -105,11 +105,11 @@ func start(t *testing.T, p *nodes.Process) *nodes.Process {
 }
 
 // awaitReady waits until a process responds to a GET of path with 200.
-func awaitReady(t *testing.T, p *nodes.Process, addr, path string) {
+func awaitReady(t *testing.T, p *harness.Process, addr, path string) {
 	t.Helper()
 	eventually(t, func() error {
 		if !p.Running() {
-			return nodes.Permanent(fmt.Errorf("%s has ended: %w", p.Args, p.Err()))
+			return harness.Permanent(fmt.Errorf("%s has ended: %w", p.Args, p.Err()))
 		}
 		got, err := request{Method: "GET", Target: path, Header: []string{"Host: " + addr}}.send(addr)
 		if err == nil && got.Status != 200 {

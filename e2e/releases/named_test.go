@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 const namedInNode = `
@@ -63,7 +63,7 @@ var namedCalls = map[string]func(url string) (string, error){
 }
 
 // wantNamedRun verifies that named calls run once, and that the other nodes replay them.
-func wantNamedRun(t *testing.T, list []*nodes.Node) {
+func wantNamedRun(t *testing.T, list []*harness.Node) {
 	want := "running\ntea\n"
 	for _, n := range list {
 		for language, call := range namedCalls {

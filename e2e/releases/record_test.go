@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -119,7 +119,7 @@ func record(t *testing.T, r release, p programs, dir string) {
 		if kind == "killed" || kind == "snapshot" {
 			n.Kill()
 		}
-		must(t, n.Stop(nodes.StopTimeout))
+		must(t, n.Stop(harness.StopTimeout))
 	}
 	if rec.has("backup") {
 		must(t, os.RemoveAll(rec.path("n1")))
@@ -177,7 +177,7 @@ func (r *recorder) interrupt(kind string) {
 	case "restored":
 		r.operate("backup", backup)
 	}
-	must(r.T, r.nodes[len(r.nodes)-1].Stop(nodes.StopTimeout))
+	must(r.T, r.nodes[len(r.nodes)-1].Stop(harness.StopTimeout))
 	if kind == "restored" {
 		must(r.T, os.RemoveAll(r.path("n1")))
 		r.command("restore", backup, "--data-dir", r.path("n1"), "--node-id", "n1")

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/saved"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -34,7 +34,7 @@ func upgradeSecret(t *testing.T, old string) {
 			write(t, marked, string(saved.Forms(secret)[form]))
 			write(t, plain, secret)
 			var peers, apis, gateways [3]string
-			var running [3]*nodes.Process
+			var running [3]*harness.Process
 			for i := range peers {
 				peers[i], apis[i], gateways[i] = fmt.Sprintf("n%d=%s", i, freeAddr(t)), freeAddr(t), freeAddr(t)
 			}

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // site is an installation of onced in one directory: nodes, gateways, and a service with the middleware. The recorder
@@ -30,13 +30,13 @@ type site struct {
 	service *service
 
 	nodes     []*node
-	redis     string                    // the address of the Redis port of n1
-	addrs     map[string]string         // by request.To
-	frontends map[string]*nodes.Process // the gateways and the middleware, by request.To
+	redis     string                      // the address of the Redis port of n1
+	addrs     map[string]string           // by request.To
+	frontends map[string]*harness.Process // the gateways and the middleware, by request.To
 }
 
 type node struct {
-	*nodes.Process
+	*harness.Process
 	api string
 }
 
@@ -142,7 +142,7 @@ func (s *site) startFrontends() {
 	s.Helper()
 	api, addr := "http://"+s.addrs[toAPI], freeAddr(s.T)
 	s.addrs[toMiddleware] = addr
-	s.frontends = map[string]*nodes.Process{
+	s.frontends = map[string]*harness.Process{
 		toMiddleware: spawn(s.T, s.middleware, "-addr", addr, "-node", api, "-token", s.read("gateway.token"), "-service", s.service.addr),
 	}
 	health := map[string]string{toMiddleware: addr}
@@ -203,7 +203,7 @@ func (s *site) sendTo(addr string, r request) (got response) {
 	s.Helper()
 	eventually(s.T, func() (err error) {
 		if got, err = r.send(addr); err != nil {
-			return nodes.Permanent(fmt.Errorf("%s: %w", r, err))
+			return harness.Permanent(fmt.Errorf("%s: %w", r, err))
 		}
 		if strings.HasSuffix(got.code(), "unavailable") {
 			return fmt.Errorf("%s: %s", r, got)

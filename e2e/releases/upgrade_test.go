@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -74,7 +74,7 @@ func upgradeWithDowntime(t *testing.T, r release) {
 	if err == nil || !strings.Contains(err.Error(), refusal) {
 		t.Fatalf("the check has the error %v, want one with %q", err, refusal)
 	}
-	must(t, n.Stop(nodes.StopTimeout))
+	must(t, n.Stop(harness.StopTimeout))
 	n.Binary = next
 	must(t, n.Start())
 	eventually(t, func() error {
@@ -98,12 +98,12 @@ func upgradeWithDowntime(t *testing.T, r release) {
 }
 
 // startOldCluster starts three nodes with the binary of a release. They encrypt their data if the release can.
-func startOldCluster(t *testing.T, r release, binary string) *nodes.Cluster {
+func startOldCluster(t *testing.T, r release, binary string) *harness.Cluster {
 	keys := filepath.Join(t.TempDir(), keyFile)
 	write(t, keys, encryptionKey)
-	cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 3, Configure: func(n *nodes.Node) {
+	cluster, err := harness.NewCluster(harness.ClusterOptions{Dir: t.TempDir(), Count: 3, Configure: func(n *harness.Node) {
 		if r.since(level8) {
-			n.Settings = nodes.Settings{"encryption_key_file": keys}
+			n.Settings = harness.Settings{"encryption_key_file": keys}
 		}
 	}})
 	must(t, err)
@@ -113,7 +113,7 @@ func startOldCluster(t *testing.T, r release, binary string) *nodes.Cluster {
 }
 
 // startWith starts stopped nodes with a binary, and waits until they are ready.
-func startWith(t *testing.T, cluster *nodes.Cluster, binary string, list ...*nodes.Node) {
+func startWith(t *testing.T, cluster *harness.Cluster, binary string, list ...*harness.Node) {
 	t.Helper()
 	for _, n := range list {
 		n.Binary = binary
@@ -124,7 +124,7 @@ func startWith(t *testing.T, cluster *nodes.Cluster, binary string, list ...*nod
 	must(t, cluster.WaitReady(ctx, list...))
 }
 
-func wantEqualTables(t *testing.T, cluster *nodes.Cluster) {
+func wantEqualTables(t *testing.T, cluster *harness.Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
@@ -164,10 +164,10 @@ func upgrade(t *testing.T, r release) {
 		leader, err := cluster.WaitLeader(ctx)
 		must(t, err)
 		// The leader is first, so that nodes of both releases can lead the mixed cluster.
-		for _, n := range append([]*nodes.Node{leader}, cluster.Except(leader)...) {
+		for _, n := range append([]*harness.Node{leader}, cluster.Except(leader)...) {
 			_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
 			must(t, err)
-			must(t, n.Stop(nodes.StopTimeout))
+			must(t, n.Stop(harness.StopTimeout))
 			m.step(n.Name + " is stopped")
 			startWith(t, cluster, binary, n)
 			m.step(n.Name + " is " + done)
@@ -186,7 +186,7 @@ func upgrade(t *testing.T, r release) {
 	m.addScriptServices(root)
 	m.step("old and new gateways and clients take turns")
 	gateway.moveTo(addr)
-	must(t, oldGateway.Stop(nodes.StopTimeout))
+	must(t, oldGateway.Stop(harness.StopTimeout))
 	m.phase.Store("after")
 	m.step("the gateway is upgraded")
 	wantNamedRun(t, cluster.Nodes)
@@ -303,7 +303,7 @@ func (m *market) add(name, addr string) *shop {
 }
 
 // startGateway starts a gateway in front of the provider.
-func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
+func (m *market) startGateway(onced string) (p *harness.Process, addr string) {
 	dir, addr, health := m.TempDir(), freeAddr(m.T), freeAddr(m.T)
 	write(m.T, filepath.Join(dir, "secret"), jwtSecret)
 	route := "match: POST /json"
@@ -331,7 +331,7 @@ func (m *market) addService(name, source string, args ...string) {
 	m.add(name, addr)
 }
 
-func (m *market) startService(source string, args ...string) (*nodes.Process, string) {
+func (m *market) startService(source string, args ...string) (*harness.Process, string) {
 	addr := freeAddr(m.T)
 	_, port, _ := strings.Cut(addr, ":")
 	env := []string{
@@ -339,7 +339,7 @@ func (m *market) startService(source string, args ...string) (*nodes.Process, st
 		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30", "PYTHONPATH=" + filepath.Join(source, "clients/python"),
 		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
 	}
-	p := start(m.T, &nodes.Process{Args: args, Env: env})
+	p := start(m.T, &harness.Process{Args: args, Env: env})
 	awaitReady(m.T, p, addr, "/ready")
 	return p, addr
 }
@@ -437,7 +437,7 @@ func (m *market) send(s *shop, r request) (response, error) {
 func (m *market) persist(s *shop, r request) (got response, err error) {
 	ctx, cancel := context.WithTimeout(m.Context(), timeout)
 	defer cancel()
-	err = nodes.Poll(ctx, func() (err error) {
+	err = harness.Poll(ctx, func() (err error) {
 		got, err = m.send(s, r)
 		switch got.code() {
 		case "request_in_progress":
@@ -449,7 +449,7 @@ func (m *market) persist(s *shop, r request) (got response, err error) {
 		if err != nil {
 			m.count(failedRequests)
 			if !m.mayFail {
-				return nodes.Permanent(err)
+				return harness.Permanent(err)
 			}
 		}
 		return err
@@ -461,7 +461,7 @@ func (m *market) persist(s *shop, r request) (got response, err error) {
 func (m *market) step(state string) {
 	m.Helper()
 	goal := m.served.Load() + ordersPerStep
-	must(m.T, nodes.Poll(m.Context(), func() error { // pay fails the test if an order makes no progress.
+	must(m.T, harness.Poll(m.Context(), func() error { // pay fails the test if an order makes no progress.
 		if !m.Failed() && m.served.Load() < goal {
 			return errors.New("waiting for orders")
 		}

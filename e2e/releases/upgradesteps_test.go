@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // interruption is what keeps the first attempt of a named operation from finishing.
@@ -40,7 +40,7 @@ type stepsLoad struct {
 	*market
 	started   time.Time
 	services  []*shop
-	processes []*nodes.Process
+	processes []*harness.Process
 	calls     sync.Map    // *namedCall by order
 	hanging   sync.Map    // has a key for each service and phase with a call that hangs
 	recovered atomic.Bool // ends the interruptions
@@ -139,7 +139,7 @@ func (s *stepsLoad) finish() {
 func (s *stepsLoad) awaitStep(c *namedCall, step string) {
 	ctx, cancel := context.WithTimeout(s.Context(), time.Since(s.started)+timeout)
 	defer cancel()
-	must(s.T, nodes.Poll(ctx, func() error {
+	must(s.T, harness.Poll(ctx, func() error {
 		if len(s.recorded(c.order+"/"+step)) == 0 {
 			return fmt.Errorf("%s, which %s, has not reached the step %s", c.order, c.interruption, step)
 		}

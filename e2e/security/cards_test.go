@@ -20,8 +20,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/leaks"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // places are where a card number can reach a cluster. Each has its own number.
@@ -54,11 +54,11 @@ func startVault(t *testing.T, encrypted bool) *vault {
 	t.Cleanup(shop.Close)
 	v.Cluster = rig.NewCluster(t, 3, nil)
 	for _, n := range v.Nodes {
-		n.Settings = nodes.Settings{"redis_addr": n.Redis, "gateway": nodes.Settings{
-			"addr": n.Gateway, "upstream": shop.URL, "account": "header:X-Account", "blobs": nodes.Settings{"dir": filepath.Join(v.Dir, "blobs")},
-			"routes": []nodes.Settings{
+		n.Settings = harness.Settings{"redis_addr": n.Redis, "gateway": harness.Settings{
+			"addr": n.Gateway, "upstream": shop.URL, "account": "header:X-Account", "blobs": harness.Settings{"dir": filepath.Join(v.Dir, "blobs")},
+			"routes": []harness.Settings{
 				{"match": "POST /large", "max_response": "1KiB"},
-				{"match": "POST /charge/{card}", "labels": nodes.Settings{"card": "body:/card"}, "once_per": "card"},
+				{"match": "POST /charge/{card}", "labels": harness.Settings{"card": "body:/card"}, "once_per": "card"},
 			},
 		}}
 		if encrypted {
@@ -165,7 +165,7 @@ func (v *vault) command(args ...string) rig.Output {
 }
 
 // backUp saves a backup, which also moves a node's newest rows into compressed files.
-func (v *vault) backUp(n *nodes.Node) (path string, printed rig.Output) {
+func (v *vault) backUp(n *harness.Node) (path string, printed rig.Output) {
 	path = filepath.Join(v.backups, fmt.Sprint(time.Now().UnixNano()))
 	rig.Eventually(v.T, func() error {
 		if printed = rig.Run(v.T, "backup", path, "--nodes", "http://"+n.API); strings.Contains(printed.Text, "another backup") { // a scheduled one
@@ -332,7 +332,7 @@ func TestCardsInNewEncryptedCluster(t *testing.T) {
 	v.Must(os.Link(v.keyFile, inside))
 	rig.Run(t, "serve", "--data-dir", n.Data, "--encryption-key-file", inside).Want(t, 2, "also has the keys")
 
-	restored := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings = nodes.Settings{"encryption_key_file": v.keyFile} })
+	restored := rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings = harness.Settings{"encryption_key_file": v.keyFile} })
 	rig.Run(t, "restore", backup, "--data-dir", restored.Nodes[0].Data, "--node-id", "n1", "--encryption-key-file", v.keyFile).Want(t, 0)
 	restored.StartNodes()
 	record, err := restored.Get(t.Context(), onced.GetRequest{ID: rig.ID("unknown")})
@@ -355,8 +355,8 @@ func TestCardsAfterTurningEncryptionOn(t *testing.T) {
 	v.wantCards()
 	scheduled := t.TempDir()
 	for _, n := range v.Nodes {
-		v.Must(n.Stop(nodes.StopTimeout))
-		maps.Copy(n.Settings, nodes.Settings{"encryption_key_file": v.keyFile, "backup_dir": scheduled, "backup_interval": "2s", "backup_keep": 1000})
+		v.Must(n.Stop(harness.StopTimeout))
+		maps.Copy(n.Settings, harness.Settings{"encryption_key_file": v.keyFile, "backup_dir": scheduled, "backup_interval": "2s", "backup_keep": 1000})
 		v.StartNodes(n)
 	}
 	v.awaitStatus("all files of the nodes have the current key")

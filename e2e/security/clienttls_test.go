@@ -13,8 +13,8 @@ import (
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/certtest"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -81,8 +81,8 @@ func startSecureNode(t *testing.T) (*client.Client, []string) {
 	authority.Issue(t, cert, key, "onced", time.Now().Add(time.Hour))
 	created := rig.Run(t, "token", "new", "--tenant", "shop", "--role", "client", "--name", "job").Want(t, 0)
 	token, line, _ := strings.Cut(created.Text, "\n")
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) {
-		n.Settings = nodes.Settings{"no_auth": false, "tokens_file": tokens, "http_tls_cert": cert, "http_tls_key": key}
+	c := rig.NewCluster(t, 1, func(n *harness.Node) {
+		n.Settings = harness.Settings{"no_auth": false, "tokens_file": tokens, "http_tls_cert": cert, "http_tls_key": key}
 	})
 	c.Must(os.WriteFile(tokens, []byte(line), 0o600))
 	c.Must(c.Start())

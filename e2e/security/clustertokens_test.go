@@ -17,16 +17,16 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
-func startSecuredCluster(t *testing.T, count int, settings nodes.Settings) rig.SecuredCluster {
+func startSecuredCluster(t *testing.T, count int, settings harness.Settings) rig.SecuredCluster {
 	file := filepath.Join(t.TempDir(), "tokens")
 	root, line, _ := strings.Cut(rig.Run(t, "token", "new", "--tenant", "default", "--role", "operator,admin,backup", "--name", "root").Want(t, 0).Text, "\n")
 	if err := os.WriteFile(file, []byte(line), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c := rig.NewCluster(t, count, func(n *nodes.Node) {
+	c := rig.NewCluster(t, count, func(n *harness.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"], n.Settings["redis_addr"] = false, file, n.Redis
 		for name, value := range settings {
 			n.Settings[name] = value
@@ -39,13 +39,13 @@ func startSecuredCluster(t *testing.T, count int, settings nodes.Settings) rig.S
 // TestClusterTokens follows tokens through a revocation, the loss of the leader and of the majority, and a restore.
 func TestClusterTokens(t *testing.T) {
 	t.Parallel()
-	u, c := rig.NewUpstream(t), startSecuredCluster(t, 3, nodes.Settings{"log_level": "warn"})
+	u, c := rig.NewUpstream(t), startSecuredCluster(t, 3, harness.Settings{"log_level": "warn"})
 	edge := c.Create("edge", "--role", "gateway")
 	shop := c.Create("shop", "--role", "client", "--tenant", "acme", "--expires", "90d")
 	for _, n := range c.Nodes {
 		c.WantStatus(n, shop, http.StatusOK)
 	}
-	g := c.LaunchGateway(&nodes.Node{Name: "gateway"}, u, c.URLs(), "--token", edge, "--request-timeout=2s")
+	g := c.LaunchGateway(&harness.Node{Name: "gateway"}, u, c.URLs(), "--token", edge, "--request-timeout=2s")
 	rig.ChargeTen(t, u, g)
 	backup := filepath.Join(c.Dir, "backup")
 	c.AsRoot("backup", backup).Want(t, 0)
@@ -120,14 +120,14 @@ func TestNoTokenWithoutTokensFile(t *testing.T) {
 // TestTokensThatLookLimited covers two mistakes that would give a caller more than the operator thinks.
 func TestTokensThatLookLimited(t *testing.T) {
 	t.Parallel()
-	c := startSecuredCluster(t, 1, nodes.Settings{})
+	c := startSecuredCluster(t, 1, harness.Settings{})
 	for _, role := range []string{"operator", "gateway", "client,backup"} {
 		c.AsRoot("token", "create", "--name", "carol", "--role", role, "--tenant", "acme").Want(t, 1, "cannot be limited to one")
 	}
 	c.Create("shop", "--role", "client", "--tenant", "acme")
 	n := c.Nodes[0]
-	c.Must(n.Stop(nodes.StopTimeout))
-	n.Settings = nodes.Settings{"no_auth": false}
+	c.Must(n.Stop(harness.StopTimeout))
+	n.Settings = harness.Settings{"no_auth": false}
 	c.Must(n.Start())
 	rig.WantExit(t, &n.Process, 2, "this node has no tokens_file")
 	n.Settings["no_auth"] = true
@@ -137,7 +137,7 @@ func TestTokensThatLookLimited(t *testing.T) {
 // TestRateOfRedisPort verifies that the API and the Redis port share a tenant's rate, and that holders can finish.
 func TestRateOfRedisPort(t *testing.T) {
 	t.Parallel()
-	c := startSecuredCluster(t, 1, nodes.Settings{"tenant_rate": 0.001, "tenant_burst": 2})
+	c := startSecuredCluster(t, 1, harness.Settings{"tenant_rate": 0.001, "tenant_burst": 2})
 	token := c.Create("shop", "--role", "client", "--tenant", "acme")
 	api, err := client.New(client.Config{Nodes: c.URLs(), Token: token, Rounds: 1})
 	c.Must(err)

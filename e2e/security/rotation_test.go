@@ -14,8 +14,8 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/certtest"
-	"github.com/onced/onced/lab/nodes"
 )
 
 var (
@@ -26,7 +26,7 @@ var (
 
 func (s *rotationSite) rotateSecret() {
 	file := s.file(nil, "secret")
-	distribute := func(n *nodes.Node) { s.Save(s.file(n, "secret"), s.Read(file)) }
+	distribute := func(n *harness.Node) { s.Save(s.file(n, "secret"), s.Read(file)) }
 	old := longSecret.FindString(s.Read(file))
 	intruder, err := peer.SecretTLS([]byte(old), "old")
 	s.Must(err)
@@ -55,7 +55,7 @@ func (s *rotationSite) wantAccepted(credentials *peer.TLS, want bool) {
 	}
 }
 
-func (s *rotationSite) useClusterCertificates(n *nodes.Node) {
+func (s *rotationSite) useClusterCertificates(n *harness.Node) {
 	n.Settings["cluster_tls_cert"], n.Settings["cluster_tls_key"], n.Settings["cluster_tls_ca"] = s.file(n, "cert"), s.file(n, "key"), s.file(n, "ca")
 }
 
@@ -70,7 +70,7 @@ func (s *rotationSite) rotateAuthority() {
 	intruder, err := peer.FileTLS(s.file(s.edge, "cert"), s.file(s.edge, "key"), s.file(nil, "both"))
 	s.Must(err)
 
-	addNext := func(n *nodes.Node) { s.Save(s.file(n, "ca"), s.Read(s.file(nil, "both"))) }
+	addNext := func(n *harness.Node) { s.Save(s.file(n, "ca"), s.Read(s.file(nil, "both"))) }
 	addNext(s.edge)
 	s.reloadEdge(reloaded)
 	s.step(addNext)
@@ -83,7 +83,7 @@ func (s *rotationSite) rotateAuthority() {
 	s.awaitStatus("cluster authority: all nodes use " + nextID + ", and also accept " + oldID)
 	s.wantAccepted(intruder, true)
 
-	removeOld := func(n *nodes.Node) { s.Save(s.file(n, "ca"), s.Read(next.File)) }
+	removeOld := func(n *harness.Node) { s.Save(s.file(n, "ca"), s.Read(next.File)) }
 	removeOld(s.edge)
 	s.reloadEdge(reloaded)
 	s.step(removeOld)
@@ -120,7 +120,7 @@ func (s *rotationSite) rotateEncryptionKey() {
 		rig.Run(s.T, "secret", file).Want(s.T, 0)
 		for _, n := range s.Nodes {
 			s.shop.close(n)
-			s.Must(n.Stop(nodes.StopTimeout))
+			s.Must(n.Stop(harness.StopTimeout))
 			s.Save(s.file(n, "encryption"), s.Read(file))
 			n.Settings["encryption_key_file"] = s.file(n, "encryption")
 			s.restart(n)
@@ -132,10 +132,10 @@ func (s *rotationSite) rotateEncryptionKey() {
 	old := s.Read(file)
 	s.Must(os.Remove(file))
 	rig.Run(s.T, "secret", file).Want(s.T, 0)
-	s.step(func(n *nodes.Node) { s.Save(s.file(n, "encryption"), s.Read(file)+old) })
+	s.step(func(n *harness.Node) { s.Save(s.file(n, "encryption"), s.Read(file)+old) })
 	s.restart(s.killLeader()) // while the nodes rewrite their files
 	s.awaitStatus("can be removed from the key files")
-	s.step(func(n *nodes.Node) { s.Save(s.file(n, "encryption"), s.Read(file)) })
+	s.step(func(n *harness.Node) { s.Save(s.file(n, "encryption"), s.Read(file)) })
 	rig.Eventually(s.T, func() error {
 		if text := s.awaitStatus(complete); strings.Contains(text, "can be removed") {
 			return fmt.Errorf("a node still has the old key:\n%s", text)
@@ -169,7 +169,7 @@ func (s *rotationSite) rotateGatewayToken() {
 func testRotationUnderLoad(t *testing.T, form rig.Form) {
 	for _, rotation := range []struct {
 		name      string
-		configure func(*rotationSite, *nodes.Node)
+		configure func(*rotationSite, *harness.Node)
 		rotate    func(*rotationSite)
 	}{
 		{"cluster secret", nil, (*rotationSite).rotateSecret},

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // secretCluster has gateways whose accounts depend on the cluster's secret, and one paid order.
@@ -34,19 +34,19 @@ func startSecretCluster(t *testing.T) *secretCluster {
 	return s
 }
 
-func (s *secretCluster) configure(n *nodes.Node) {
-	block := rig.GatewaySettings(n.Gateway, s.service.URL, nodes.Settings{"match": "POST /orders/{order}/pay", "labels": nodes.Settings{"order": "path:order"}, "once_per": oncePerOrder})
+func (s *secretCluster) configure(n *harness.Node) {
+	block := rig.GatewaySettings(n.Gateway, s.service.URL, harness.Settings{"match": "POST /orders/{order}/pay", "labels": harness.Settings{"order": "path:order"}, "once_per": oncePerOrder})
 	block["account"] = "authorization"
 	n.Settings["gateway"], n.Settings["cluster_secret_file"] = block, n.Data+".secret"
 	_ = os.WriteFile(n.Data+".secret", []byte(s.original), 0o600) // Without it, the node does not start.
 }
 
-func (s *secretCluster) pay(n *nodes.Node, key string) rig.Reply {
+func (s *secretCluster) pay(n *harness.Node, key string) rig.Reply {
 	return postAs(rig.GatewayClient, "http://"+n.Gateway+"/orders/1/pay", key, "customer")
 }
 
 // wantPaid pays the order at each node, with its key and with another one.
-func (s *secretCluster) wantPaid(list ...*nodes.Node) {
+func (s *secretCluster) wantPaid(list ...*harness.Node) {
 	s.T.Helper()
 	for _, n := range list {
 		rig.Eventually(s.T, func() error {
@@ -64,7 +64,7 @@ func (s *secretCluster) wantPaid(list ...*nodes.Node) {
 	}
 }
 
-func (s *secretCluster) reload(content string, list ...*nodes.Node) {
+func (s *secretCluster) reload(content string, list ...*harness.Node) {
 	for _, n := range list {
 		s.Save(n.Data+".secret", content)
 		s.Must(n.Signal(syscall.SIGHUP))

@@ -16,15 +16,14 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // rotationShop is the workload of a rotationSite, and the service behind its gateways.
 type rotationShop struct {
 	site    *rotationSite
 	service *httptest.Server
-	gates   map[*nodes.Node]*gate // by gateway; not modified while orders run
+	gates   map[*harness.Node]*gate // by gateway; not modified while orders run
 	retries atomic.Int64
 
 	ordersPerStep int // how many orders awaitOrders waits for
@@ -41,7 +40,7 @@ type gate struct {
 }
 
 func newRotationShop(site *rotationSite) *rotationShop {
-	s := &rotationShop{site: site, charges: map[string]int{}, gates: map[*nodes.Node]*gate{}}
+	s := &rotationShop{site: site, charges: map[string]int{}, gates: map[*harness.Node]*gate{}}
 	for _, n := range site.processes() {
 		s.gates[n] = &gate{}
 	}
@@ -64,9 +63,9 @@ func receiptFor(path string) string {
 	return "paid " + path
 }
 
-func (s *rotationShop) open(n *nodes.Node) { s.gates[n].set(false) }
+func (s *rotationShop) open(n *harness.Node) { s.gates[n].set(false) }
 
-func (s *rotationShop) close(n *nodes.Node) { s.gates[n].set(true) }
+func (s *rotationShop) close(n *harness.Node) { s.gates[n].set(true) }
 
 func (g *gate) set(closed bool) {
 	g.Lock()
@@ -78,10 +77,10 @@ func (g *gate) set(closed bool) {
 func (s *rotationShop) start() (finish func()) {
 	t := s.site.T
 	ctx, cancel := context.WithCancel(t.Context())
-	var result load.Result
+	var result harness.LoadResult
 	var running sync.WaitGroup
 	running.Go(func() {
-		result = load.Run(ctx, load.Options{Callers: 8, Duration: time.Hour}, func(_ context.Context, _, i int) error {
+		result = harness.RunLoad(ctx, harness.LoadOptions{Callers: 8, Duration: time.Hour}, func(_ context.Context, _, i int) error {
 			err := s.buy(i)
 			if err != nil && ctx.Err() == nil {
 				t.Error(err)
@@ -94,8 +93,8 @@ func (s *rotationShop) start() (finish func()) {
 	return func() {
 		cancel()
 		running.Wait()
-		again := load.Run(t.Context(), load.Options{Callers: 8, Count: len(s.orders)}, func(_ context.Context, _, i int) error { return s.repeat(s.orders[i]) })
-		for _, r := range []load.Result{result, again} {
+		again := harness.RunLoad(t.Context(), harness.LoadOptions{Callers: 8, Count: len(s.orders)}, func(_ context.Context, _, i int) error { return s.repeat(s.orders[i]) })
+		for _, r := range []harness.LoadResult{result, again} {
 			if r.Failed() > 0 {
 				t.Errorf("%d orders failed, for example: %v", r.Failed(), r.LastError)
 			}
@@ -118,7 +117,7 @@ func (s *rotationShop) awaitOrders() {
 	want := count() + s.ordersPerStep
 	rig.Eventually(s.site.T, func() error {
 		if s.site.T.Failed() {
-			return nodes.Permanent(fmt.Errorf("the workload has stopped"))
+			return harness.Permanent(fmt.Errorf("the workload has stopped"))
 		}
 		if got := count(); got < want {
 			return fmt.Errorf("%d orders have finished, want %d", got, want)

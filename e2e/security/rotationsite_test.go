@@ -22,8 +22,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/certtest"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // maxRotations is how often the long test repeats a rotation.
@@ -33,7 +33,7 @@ const maxRotations = 3
 // and a standalone one with a copy of that secret. Each process has its own files.
 type rotationSite struct {
 	*rig.Cluster
-	edge      *nodes.Node // the standalone gateway
+	edge      *harness.Node // the standalone gateway
 	shop      *rotationShop
 	authority *certtest.Authority   // of all current certificates
 	future    []*certtest.Authority // for the next rotations
@@ -42,9 +42,9 @@ type rotationSite struct {
 }
 
 // startRotationSite starts a site. configure can be nil.
-func startRotationSite(t *testing.T, configure func(*rotationSite, *nodes.Node)) *rotationSite {
+func startRotationSite(t *testing.T, configure func(*rotationSite, *harness.Node)) *rotationSite {
 	s := &rotationSite{Cluster: rig.NewCluster(t, 3, nil), authority: certtest.New(t)}
-	s.edge = &nodes.Node{Name: "edge", API: rig.FreeAddr(t), Gateway: rig.FreeAddr(t)}
+	s.edge = &harness.Node{Name: "edge", API: rig.FreeAddr(t), Gateway: rig.FreeAddr(t)}
 	all := s.Read(s.authority.File)
 	for i := range maxRotations {
 		s.future = append(s.future, certtest.New(t))
@@ -68,7 +68,7 @@ func startRotationSite(t *testing.T, configure func(*rotationSite, *nodes.Node))
 		s.issue(n)
 	}
 	for _, n := range s.Nodes {
-		n.Settings = nodes.Settings{
+		n.Settings = harness.Settings{
 			"no_auth": false, "tokens_file": s.file(nil, "tokens"), "cluster_secret_file": s.file(n, "secret"), "request_timeout": "30s",
 			"http_tls_cert": s.file(n, "cert"), "http_tls_key": s.file(n, "key"), "gateway": s.gatewayBlock(n), "shutdown_delay": "0s",
 		}
@@ -79,7 +79,7 @@ func startRotationSite(t *testing.T, configure func(*rotationSite, *nodes.Node))
 	s.restart(s.Nodes...)
 
 	s.Save(s.file(s.edge, "token"), edgeToken)
-	settings, err := yaml.Marshal(nodes.Settings{
+	settings, err := yaml.Marshal(harness.Settings{
 		"nodes": s.urls(), "ca": s.file(s.edge, "ca"), "token_file": s.file(s.edge, "token"), "gateway_secret_file": s.file(s.edge, "secret"),
 		"http_addr": s.edge.API, "request_timeout": "30s", "gateway": s.gatewayBlock(s.edge),
 	})
@@ -96,24 +96,24 @@ func startRotationSite(t *testing.T, configure func(*rotationSite, *nodes.Node))
 }
 
 // oncePerOrder is the form of a guard that account: authorization requires.
-var oncePerOrder = nodes.Settings{"label": "order", "across_accounts": true}
+var oncePerOrder = harness.Settings{"label": "order", "across_accounts": true}
 
-func (s *rotationSite) gatewayBlock(n *nodes.Node) nodes.Settings {
-	return nodes.Settings{
+func (s *rotationSite) gatewayBlock(n *harness.Node) harness.Settings {
+	return harness.Settings{
 		"addr": n.Gateway, "upstream": s.shop.service.URL, "service": "shop", "account": "authorization",
-		"tls_cert": s.file(n, "cert"), "tls_key": s.file(n, "key"), "blobs": nodes.Settings{"dir": s.file(nil, "blobs")},
-		"routes": []nodes.Settings{
-			{"match": "POST /orders/{order}/pay", "labels": nodes.Settings{"order": "path:order"}, "once_per": oncePerOrder, "lease": "1m"},
+		"tls_cert": s.file(n, "cert"), "tls_key": s.file(n, "key"), "blobs": harness.Settings{"dir": s.file(nil, "blobs")},
+		"routes": []harness.Settings{
+			{"match": "POST /orders/{order}/pay", "labels": harness.Settings{"order": "path:order"}, "once_per": oncePerOrder, "lease": "1m"},
 			{"match": "POST /charges/{charge}", "lease": "1m"},
 			{"match": "POST /reports/{report}", "lease": "1m", "max_response": "1KiB"},
 		},
 	}
 }
 
-func (s *rotationSite) processes() []*nodes.Node { return append(slices.Clone(s.Nodes), s.edge) }
+func (s *rotationSite) processes() []*harness.Node { return append(slices.Clone(s.Nodes), s.edge) }
 
 // file returns the path of a file of a process, or of the operator if n is nil.
-func (s *rotationSite) file(n *nodes.Node, kind string) string {
+func (s *rotationSite) file(n *harness.Node, kind string) string {
 	if n == nil {
 		return filepath.Join(s.Dir, "operator."+kind)
 	}
@@ -121,7 +121,7 @@ func (s *rotationSite) file(n *nodes.Node, kind string) string {
 }
 
 // issue gives a process a certificate from the current authority, for all its ports.
-func (s *rotationSite) issue(n *nodes.Node) {
+func (s *rotationSite) issue(n *harness.Node) {
 	s.authority.IssueNode(s.T, s.file(n, "cert"), s.file(n, "key"), n.Name, time.Now().Add(24*time.Hour))
 }
 
@@ -148,7 +148,7 @@ func (s *rotationSite) awaitStatus(text string, flags ...string) (printed string
 	return printed
 }
 
-func (s *rotationSite) get(n *nodes.Node, path string, v any) error {
+func (s *rotationSite) get(n *harness.Node, path string, v any) error {
 	ctx, cancel := context.WithTimeout(s.T.Context(), 5*time.Second)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+n.API+path, nil)
@@ -169,7 +169,7 @@ func (s *rotationSite) get(n *nodes.Node, path string, v any) error {
 }
 
 // restart starts nodes that are not running, and gives their gateways requests once they are ready.
-func (s *rotationSite) restart(list ...*nodes.Node) {
+func (s *rotationSite) restart(list ...*harness.Node) {
 	s.T.Helper()
 	for _, n := range list {
 		s.Must(n.Start())
@@ -177,7 +177,7 @@ func (s *rotationSite) restart(list ...*nodes.Node) {
 	for _, n := range list {
 		rig.Eventually(s.T, func() error {
 			if !n.Running() {
-				return nodes.Permanent(errors.New(n.LogTail(5)))
+				return harness.Permanent(errors.New(n.LogTail(5)))
 			}
 			return s.get(n, "/readyz", nil)
 		})
@@ -187,12 +187,12 @@ func (s *rotationSite) restart(list ...*nodes.Node) {
 
 // killLeader kills the leader after its own gateway has finished its requests. No retry could repair those before their
 // leases end, with or without a rotation. The other gateways keep their requests in flight.
-func (s *rotationSite) killLeader() (leader *nodes.Node) {
+func (s *rotationSite) killLeader() (leader *harness.Node) {
 	s.T.Helper()
 	rig.Eventually(s.T, func() error {
 		var status onced.ClusterStatus
 		err := s.get(s.Nodes[rig.Choices.IntN(len(s.Nodes))], "/v1/cluster", &status)
-		i := slices.IndexFunc(s.Nodes, func(n *nodes.Node) bool { return n.Name == status.Leader })
+		i := slices.IndexFunc(s.Nodes, func(n *harness.Node) bool { return n.Name == status.Leader })
 		if i < 0 {
 			return errors.Join(errors.New("there is no leader"), err)
 		}
@@ -205,7 +205,7 @@ func (s *rotationSite) killLeader() (leader *nodes.Node) {
 }
 
 // hangUp sends SIGHUP to a process if it is running.
-func (s *rotationSite) hangUp(n *nodes.Node) {
+func (s *rotationSite) hangUp(n *harness.Node) {
 	if n.Running() {
 		s.Must(n.Signal(syscall.SIGHUP))
 	}
@@ -213,9 +213,9 @@ func (s *rotationSite) hangUp(n *nodes.Node) {
 
 // step changes the files of the nodes in a random order, and reloads each. The leader is killed after the first, and
 // returns before the last.
-func (s *rotationSite) step(change func(*nodes.Node)) {
+func (s *rotationSite) step(change func(*harness.Node)) {
 	s.T.Helper()
-	var killed *nodes.Node
+	var killed *harness.Node
 	for i, at := range rig.Choices.Perm(len(s.Nodes)) {
 		change(s.Nodes[at])
 		s.hangUp(s.Nodes[at])

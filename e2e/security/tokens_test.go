@@ -12,7 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestTokens secures a cluster with tokens. Tenants do not see each other's records, clients cannot
@@ -37,7 +37,7 @@ func TestTokens(t *testing.T) {
 		}
 	}
 	writeFile()
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"], n.Settings["log_level"] = false, file, "debug"
 	})
 	keeper := func(name string) *client.Client {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -34,11 +34,11 @@ func TestMain(m *testing.M) {
 var binary = sync.OnceValues(func() (string, error) { return testenv.Binary(scratch) })
 
 // startOnced starts a cluster that runs until the test ends. configure changes each node before its start, and can be nil.
-func startOnced(t *testing.T, count int, configure func(*nodes.Node)) *nodes.Cluster {
+func startOnced(t *testing.T, count int, configure func(*harness.Node)) *harness.Cluster {
 	t.Helper()
 	path, err := binary()
 	must(t, err)
-	c, err := nodes.New(nodes.Options{Binary: path, Dir: t.TempDir(), Count: count, Configure: configure})
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: path, Dir: t.TempDir(), Count: count, Configure: configure})
 	must(t, err)
 	for _, n := range c.Nodes {
 		killAfter(t, &n.Process)
@@ -52,7 +52,7 @@ func startOnced(t *testing.T, count int, configure func(*nodes.Node)) *nodes.Clu
 
 // shop is the server of a shop. Kill ends it like kill -9, so it must be a single process.
 type shop struct {
-	nodes.Process
+	harness.Process
 	addr string // HOST:PORT
 	url  string // without a final slash
 }
@@ -60,7 +60,7 @@ type shop struct {
 // newShop prepares a server that gets PORT, PROVIDER_URL, and env as variables. It must listen on that port of 127.0.0.1.
 func newShop(t *testing.T, p *provider, env []string, args ...string) *shop {
 	t.Helper()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	must(t, err)
 	_, port, _ := net.SplitHostPort(addr)
 	s := &shop{addr: addr, url: "http://" + addr}
@@ -78,7 +78,7 @@ func (s *shop) start(t *testing.T) {
 	}
 	eventually(t, func() error {
 		if !s.Running() {
-			return nodes.Permanent(fmt.Errorf("the shop ended: %w", s.Err()))
+			return harness.Permanent(fmt.Errorf("the shop ended: %w", s.Err()))
 		}
 		conn, err := net.Dial("tcp", s.addr)
 		if err != nil {
@@ -89,7 +89,7 @@ func (s *shop) start(t *testing.T) {
 }
 
 // killAfter kills the process when the test ends, and shows the end of its log if the test has failed.
-func killAfter(t *testing.T, p *nodes.Process) {
+func killAfter(t *testing.T, p *harness.Process) {
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
@@ -118,7 +118,7 @@ func eventually(t *testing.T, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	must(t, nodes.Poll(ctx, check))
+	must(t, harness.Poll(ctx, check))
 }
 
 func must(t *testing.T, err error) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/postgres"
 )
 
@@ -89,7 +89,7 @@ func (g *oscarGuest) retry() {
 		case p.shows(oscarUnconfirmed):
 			return fmt.Errorf("the order is not placed: %s", p)
 		default:
-			return nodes.Permanent(fmt.Errorf("the retry got %s", p))
+			return harness.Permanent(fmt.Errorf("the retry got %s", p))
 		}
 	})
 }

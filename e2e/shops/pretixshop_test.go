@@ -15,7 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // pretixEvent is the path of the event that testdata/pretix/seed.py creates.
@@ -25,8 +25,8 @@ const pretixEvent = "/hall/concert/"
 type pretix struct {
 	*shop
 	provider *provider
-	front    string         // the URL that customers use
-	cluster  *nodes.Cluster // nil without onced
+	front    string           // the URL that customers use
+	cluster  *harness.Cluster // nil without onced
 }
 
 func startPretix(t *testing.T) pretix {
@@ -52,7 +52,7 @@ func (s pretix) behindGateways(t *testing.T, timeLimit string) pretix {
 	t.Cleanup(lookup.Close)
 	placeholders := strings.NewReplacer("http://PRETIX", s.url, "http://LOOKUP", lookup.URL, "LIMIT", timeLimit)
 	config := placeholders.Replace(readFile(t, "testdata/pretix/gateway.yaml"))
-	s.cluster = startOnced(t, 3, func(n *nodes.Node) {
+	s.cluster = startOnced(t, 3, func(n *harness.Node) {
 		gateway := map[string]any{"addr": n.Gateway}
 		must(t, yaml.Unmarshal([]byte(config), gateway))
 		n.Settings["gateway"] = gateway

@@ -11,14 +11,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/postgres"
 )
 
 // vendure is a shop with the plugin of examples/vendure. Its two processes share a database.
 type vendure struct {
 	provider      *provider
-	onced         *nodes.Cluster
+	onced         *harness.Cluster
 	first, second *shop
 	database      string // URL
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -23,13 +23,13 @@ func TestBadEntry(t *testing.T) {
 	}
 	keyFile := filepath.Join(t.TempDir(), "key")
 	rig.Run(t, "secret", keyFile).Want(t, 0)
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Settings["encryption_key_file"] = keyFile })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Settings["encryption_key_file"] = keyFile })
 	status, err := c.AwaitLeader().Status(t.Context())
 	c.Must(err)
 	records := writeUntilPanic(c)
 	index := awaitBadEntry(c)
 
-	offline := func(n *nodes.Node, args ...string) rig.Output {
+	offline := func(n *harness.Node, args ...string) rig.Output {
 		return rig.Run(t, append(args, "--data-dir", n.Data, "--encryption-key-file", keyFile)...)
 	}
 	first := c.Nodes[1]

@@ -15,14 +15,14 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/verdict"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // smallLog makes nodes take snapshots often, so that a node that was down for a short time needs
 // one.
-func smallLog(n *nodes.Node) { n.Env = append(n.Env, faults.LogBytes(64<<10)) }
+func smallLog(n *harness.Node) { n.Env = append(n.Env, faults.LogBytes(64<<10)) }
 
 // TestCrashes kills and stops nodes of one cluster in several ways. At the end, all nodes have
 // everything that the cluster has ever acknowledged.
@@ -112,7 +112,7 @@ func killBeforeResponses(t *testing.T, c *rig.Cluster, form rig.Form) (records [
 		c.StartNodes(leader)
 	}
 	if lost == 0 {
-		verdict.Inconclusive(t, "no kill cut off the response to a reserve")
+		testenv.Inconclusive(t, "no kill cut off the response to a reserve")
 	}
 	return records
 }
@@ -169,11 +169,11 @@ func testKilledDuringSnapshot(t *testing.T, form rig.Form) {
 			return
 		}
 	}
-	verdict.Inconclusive(t, "the node was never killed while it received a snapshot")
+	testenv.Inconclusive(t, "the node was never killed while it received a snapshot")
 }
 
 // fallBehind kills a node, and writes records until it needs a snapshot.
-func fallBehind(c *rig.Cluster, behind *nodes.Node, prefix string) []rig.Written {
+func fallBehind(c *rig.Cluster, behind *harness.Node, prefix string) []rig.Written {
 	t := c.T
 	before, err := behind.Checksum(t.Context())
 	c.Must(err)
@@ -199,7 +199,7 @@ func fallBehind(c *rig.Cluster, behind *nodes.Node, prefix string) []rig.Written
 
 // killDuringSnapshot starts and kills a node several times. It reports whether the node was
 // receiving a snapshot at one of these times.
-func killDuringSnapshot(c *rig.Cluster, behind *nodes.Node, form rig.Form) (interrupted bool) {
+func killDuringSnapshot(c *rig.Cluster, behind *harness.Node, form rig.Form) (interrupted bool) {
 	t := c.T
 	for try := range form.Pick(2, 8) {
 		start := time.Now()

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -21,7 +21,7 @@ import (
 // can return after the repair.
 func TestBrokenDisk(t *testing.T) {
 	t.Parallel()
-	c := rig.StartCluster(t, func(n *nodes.Node) { n.Env = faults.Files(n.Data).Env() })
+	c := rig.StartCluster(t, func(n *harness.Node) { n.Env = faults.Files(n.Data).Env() })
 	for _, fault := range []string{"stall", "input/output error"} {
 		leader := c.AwaitLeader()
 		w := c.Write(fault[:5])

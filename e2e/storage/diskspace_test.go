@@ -20,7 +20,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -196,7 +196,7 @@ func TestDisksFilledByOthers(t *testing.T) {
 	c.Verify(nil)
 }
 
-func (c smallCluster) takeAllSpace(n *nodes.Node) {
+func (c smallCluster) takeAllSpace(n *harness.Node) {
 	err := os.WriteFile(filepath.Join(n.Data, "other"), make([]byte, 128<<20), 0o600)
 	if !errors.Is(err, unix.ENOSPC) {
 		c.T.Fatalf("filling the disk: %v", err)

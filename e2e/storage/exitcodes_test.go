@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestExitCodesAtStart verifies that a server exits with 1 if waiting can help, and otherwise with 2, after which systemd does
@@ -68,7 +68,7 @@ func TestGatewayWithoutFiles(t *testing.T) {
 	n, config := c.Nodes[0], filepath.Join(c.Dir, "gateway.yaml")
 	c.Must(os.WriteFile(config, fmt.Appendf(nil, "nodes: http://%s\nhttp_addr: %s\n"+
 		"gateway: {addr: %q, upstream: 'http://127.0.0.1:1', account: single, routes: [{match: POST /charge}]}\n", n.Peer, n.API, n.Gateway), 0o600))
-	gateway := &nodes.Process{Log: filepath.Join(c.Dir, "gateway.log"), Env: []string{"GOTRACEBACK=crash"}} // as in the unit
+	gateway := &harness.Process{Log: filepath.Join(c.Dir, "gateway.log"), Env: []string{"GOTRACEBACK=crash"}} // as in the unit
 	defer gateway.Kill()
 	// How many files the Go runtime needs depends on the machine. With fewer, it aborts.
 	for files := 4; !strings.Contains(gateway.LogTail(1), "listen tcp"); files++ {

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -29,7 +29,7 @@ const serviceUser = 65534
 // userNode is a single node with a gateway that does not run as root. It has charged once.
 type userNode struct {
 	*rig.Cluster
-	node    *nodes.Node
+	node    *harness.Node
 	service *rig.Upstream
 	command string // a copy of onced that the user can run
 }
@@ -37,7 +37,7 @@ type userNode struct {
 func newUserNode(t *testing.T, prepare func(data string)) *userNode {
 	testenv.Programs(t, "bash", "chown", "chmod", "chroot", "cp")
 	u := &userNode{service: rig.NewUpstream(t)}
-	u.Cluster = rig.NewCluster(t, 1, func(n *nodes.Node) {
+	u.Cluster = rig.NewCluster(t, 1, func(n *harness.Node) {
 		n.Data += " it's" // The advice must quote it.
 	})
 	u.node, u.command = u.Nodes[0], filepath.Join(u.Dir, "onced")
@@ -80,7 +80,7 @@ func (u *userNode) wantOneCharge(user int) {
 	u.serve(user, ":")
 	rig.Eventually(u.T, func() error {
 		if !u.node.Running() {
-			return nodes.Permanent(errors.New(u.node.LogTail(1)))
+			return harness.Permanent(errors.New(u.node.LogTail(1)))
 		}
 		if r := rig.Charge(u.node.Gateway, "/charge"); r.Status != http.StatusCreated {
 			return errors.New(r.String())

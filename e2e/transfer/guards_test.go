@@ -12,15 +12,15 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 // startCluster starts one node.
-func startCluster(t *testing.T) *nodes.Cluster {
+func startCluster(t *testing.T) *harness.Cluster {
 	t.Helper()
 	testenv.Processes(t)
-	c, err := nodes.New(nodes.Options{Binary: rig.Binary, Dir: t.TempDir(), Count: 1})
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: rig.Binary, Dir: t.TempDir(), Count: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

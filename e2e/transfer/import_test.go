@@ -22,9 +22,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -100,9 +99,9 @@ func startSourceRedis(t *testing.T) (url string, cli func(args ...string) string
 // wantReplays sends count retries. Each must get the response {"charge":N} for its number.
 func wantReplays(t *testing.T, count int, retry func(i int) rig.Reply) {
 	t.Helper()
-	r := load.Run(t.Context(), load.Options{Callers: 64, Count: count}, func(ctx context.Context, _, i int) error {
+	r := harness.RunLoad(t.Context(), harness.LoadOptions{Callers: 64, Count: count}, func(ctx context.Context, _, i int) error {
 		r := retry(i)
-		for r.Status == http.StatusServiceUnavailable && load.Sleep(ctx, 100*time.Millisecond) == nil {
+		for r.Status == http.StatusServiceUnavailable && harness.Sleep(ctx, 100*time.Millisecond) == nil {
 			r = retry(i)
 		}
 		if r.Status != 201 || r.Body != fmt.Sprintf(`{"charge":%d}`, i) || r.Header.Get("Content-Type") != "application/json" {
@@ -113,7 +112,7 @@ func wantReplays(t *testing.T, count int, retry func(i int) rig.Reply) {
 	if r.Failed() > 0 {
 		t.Fatalf("%d of %d retries were not replayed, such as %v", r.Failed(), count, r.LastError)
 	}
-	t.Logf("all %s retries got their stored response", progress.Thousands(count))
+	t.Logf("all %s retries got their stored response", terminal.Thousands(count))
 }
 
 // TestImportRedis moves a service from Redis to the gateway, as docs/import.md describes it.
@@ -124,7 +123,7 @@ func TestImportRedis(t *testing.T) {
 
 func testImportRedis(t *testing.T, form rig.Form) {
 	const prefix = "idem:POST:/charge:"
-	keys, n := form.Pick(2500, 1_000_000), progress.Thousands
+	keys, n := form.Pick(2500, 1_000_000), terminal.Thousands
 	source, cli := startSourceRedis(t)
 	cli("eval", `for i = 0, ARGV[1] - 1 do
 		redis.call('set', ARGV[2] .. 'order-' .. i, '{"status":201,"body":{"charge":' .. i .. '}}', 'ex', 7200)
@@ -133,14 +132,14 @@ func testImportRedis(t *testing.T, form rig.Form) {
 	cli("hset", prefix+"hash", "a", "b")
 
 	service, gateway := rig.NewUpstream(t), "127.0.0.1:"+rig.FreePort(t)
-	settings := rig.GatewaySettings(gateway, service.URL, nodes.Settings{"match": "POST /charge", "scope": "route"})
-	c := rig.StartCluster(t, func(n *nodes.Node) {
+	settings := rig.GatewaySettings(gateway, service.URL, harness.Settings{"match": "POST /charge", "scope": "route"})
+	c := rig.StartCluster(t, func(n *harness.Node) {
 		if n.Name == "n1" {
 			n.Settings["gateway"] = settings
 		}
 	})
 	config := filepath.Join(c.Dir, "gateway.yaml")
-	text, err := yaml.Marshal(nodes.Settings{"node_id": "n1", "gateway": settings})
+	text, err := yaml.Marshal(harness.Settings{"node_id": "n1", "gateway": settings})
 	c.Must(err)
 	c.Must(os.WriteFile(config, text, 0o600))
 	command := importer(c, "redis", source, "--for", "gateway", "--config", config, "--account", "acme")
@@ -189,7 +188,7 @@ func TestImportRedisPort(t *testing.T) {
 	cli("mset", "idem:done", "result", "idem:running", "__in_flight__", "idem:stuck", "__in_flight__", "idem:\xff", "\xfe", "idem:empty", "")
 	cli("expire", "idem:done", "99999")
 	port := rig.FreePort(t)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"] = "127.0.0.1:" + port })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings["redis_addr"] = "127.0.0.1:" + port })
 	c.StartNodes()
 	importer(c, "redis", strings.Replace(source, "@", "x@", 1), "--for", "middleware").run().Want(t, 2, "WRONGPASS")
 	command := importer(c, "redis", source, "--for", "redis-port", "--tenant", "default")
@@ -223,7 +222,7 @@ func TestImportRedisPort(t *testing.T) {
 	_, err = c.Client(c.URLs(), 0).Import(t.Context(), onced.ImportRequest{Items: []onced.Item{tombstone}})
 	c.Must(err)
 	file, exported := exportKeys(c)
-	total := progress.Thousands(len(w.Acknowledged()) + 7)
+	total := terminal.Thousands(len(w.Acknowledged()) + 7)
 	importer(c, "jsonl", file).run().Want(t, 0, total+" already present")
 	other := rig.NewCluster(t, 1, nil)
 	other.StartNodes()

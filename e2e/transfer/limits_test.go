@@ -16,7 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -59,7 +59,7 @@ func (e endless) Read(p []byte) (int, error) {
 func TestImportCallLimits(t *testing.T) {
 	t.Parallel()
 	capped := cappedBinary(t)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Binary, n.Settings["request_timeout"] = capped, "25s" })
+	c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Binary, n.Settings["request_timeout"] = capped, "25s" })
 	c.StartNodes()
 	fill := func(start, element, end string) string {
 		return `{"items":[` + start + strings.Repeat(element, 8_000_000/len(element)) + end + `]}`
@@ -159,7 +159,7 @@ func TestImportUnusualExport(t *testing.T) {
 func testImportUnusualExport(t *testing.T, form rig.Form) {
 	capped := cappedBinary(t)
 	start := func() *rig.Cluster {
-		c := rig.NewCluster(t, 1, func(n *nodes.Node) { n.Settings["max_response_bytes"] = "8MiB" })
+		c := rig.NewCluster(t, 1, func(n *harness.Node) { n.Settings["max_response_bytes"] = "8MiB" })
 		c.StartNodes()
 		return c
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestRedisMarkers imports and sets markers of each form, and settles them.
@@ -20,9 +20,9 @@ func TestRedisMarkers(t *testing.T) {
 	source, cli := startSourceRedis(t)
 	cli("mset", "idem:library", powertools, "idem:prefix", "pending:1", "idem:result", `{"status":"pending"}`)
 	port := rig.FreePort(t)
-	c := rig.NewCluster(t, 1, func(n *nodes.Node) {
+	c := rig.NewCluster(t, 1, func(n *harness.Node) {
 		n.Settings["redis_addr"] = "127.0.0.1:" + port
-		n.Settings["redis_in_flight"] = []nodes.Settings{
+		n.Settings["redis_in_flight"] = []harness.Settings{
 			{"prefix": "pending:", "lease": "100ms"}, {"field": "status", "value": "INPROGRESS", "lease": "100ms"},
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/postgres"
 )
@@ -91,7 +91,7 @@ func testImportPostgres(t *testing.T, form rig.Form) {
 
 	command := as("shop", "--table", "public.idempotency_keys")
 	command.kill()
-	command.run("--resume").Want(t, 1, progress.Thousands(rows+2)+" added, 0 updated, 0 already present, 0 expired, 1 failed")
+	command.run("--resume").Want(t, 1, terminal.Thousands(rows+2)+" added, 0 updated, 0 already present, 0 expired, 1 failed")
 	execute(`UPDATE idempotency_keys SET response = '{}', status = 402 WHERE key = 'finishes'; DELETE FROM idempotency_keys WHERE key IS NULL`)
 	command.run().Want(t, 0, "0 added, 1 updated")
 	query := func(columns string) importCommand {

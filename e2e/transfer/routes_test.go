@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -23,7 +23,7 @@ func TestImportUsesAnnouncedSettings(t *testing.T) {
 	testenv.Programs(t, "redis-server", "redis-cli")
 	source, dir := rig.FreeAddr(t), t.TempDir()
 	host, port, _ := strings.Cut(source, ":")
-	redis := &nodes.Process{Log: filepath.Join(t.TempDir(), "log"), Args: []string{"redis-server", "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir()}}
+	redis := &harness.Process{Log: filepath.Join(t.TempDir(), "log"), Args: []string{"redis-server", "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir()}}
 	if err := redis.Start(); err != nil {
 		t.Fatal(err)
 	}

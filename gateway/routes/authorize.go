@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/gateway/internal/authorize"
-	"github.com/onced/onced/internal/frozen"
+	"github.com/onced/onced/internal/stored"
 )
 
 const (
@@ -138,7 +138,7 @@ func (s *Settings) AuthorizeOf(match string) (authorize.Endpoint, bool) {
 
 // AuthorizeDigest identifies a route, the endpoint that it asks, and the source of its accounts.
 func (s *Settings) AuthorizeDigest(p *Policy) string {
-	return shortDigest(nil, frozen.Sprintf("%q %q %q", p.pattern.name(), p.Authorize, s.Account.describe()))
+	return shortDigest(nil, stored.Sprintf("%q %q %q", p.pattern.name(), p.Authorize, s.Account.describe()))
 }
 
 // FromService reports whether the response of the authorize endpoint names the account.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
-	"github.com/onced/onced/internal/frozen"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file describes to the cluster how each route identifies requests (spec §3.11). The texts are stored. If one of
@@ -34,7 +34,7 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	var exceptions []string // Without them, a new route could take requests from this one, and nothing would change here.
 	for _, earlier := range s.Policies[:slices.Index(s.Policies, p)] {
 		if earlier.Protected() && !slices.Contains(earlier.exceptions, p) && earlier.pattern.overlaps(&p.pattern) && !slices.Equal(earlier.identity, p.identity) {
-			exceptions = append(exceptions, earlier.pattern.name()+" "+shortDigest(nil, frozen.Sprintf("%q", earlier.identity)))
+			exceptions = append(exceptions, earlier.pattern.name()+" "+shortDigest(nil, stored.Sprintf("%q", earlier.identity)))
 		}
 	}
 	if slices.Sort(exceptions); len(exceptions) > 0 {
@@ -61,9 +61,9 @@ func (p *Policy) LongestRetention() time.Duration {
 
 // LookupDigest identifies the options of a route that determine what its lookup proves.
 func (p *Policy) LookupDigest() string {
-	text := frozen.Sprintf("%q %q %d %d %t", p.pattern.name(), p.probe, p.Timeout, p.ProbeAfter, p.ProbeByAccount)
+	text := stored.Sprintf("%q %q %d %d %t", p.pattern.name(), p.probe, p.Timeout, p.ProbeAfter, p.ProbeByAccount)
 	if r := p.pays; p.HasPays() {
-		text += frozen.Sprintf(" %q %q %q %q %t", r.lookup, p.describeSources(r.sources), r.field, r.statuses, r.guard.Proof)
+		text += stored.Sprintf(" %q %q %q %q %t", r.lookup, p.describeSources(r.sources), r.field, r.statuses, r.guard.Proof)
 	}
 	if p.pays.origin != nil {
 		text += " " + p.pays.origin.String()

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file determines where the gateway will look for a key that another system has stored. If that is not certain,
@@ -126,10 +126,10 @@ func (p *Policy) keyOfField(value string) (onced.Key, error) {
 	switch {
 	case len(p.keySources) > 1 || len(p.keySources[0].parts) > 1:
 		return "", fmt.Errorf("the route %q takes its keys from several places: %s", p.Match, advice)
-	case p.keySources[0].plain() && (value == "" || len(value) > maxKeyPart || derived.IsPlaceholder(value)):
+	case p.keySources[0].plain() && (value == "" || len(value) > maxKeyPart || stored.IsPlaceholder(value)):
 		return "", fmt.Errorf("the route %q would refuse the retry: the key is empty, a placeholder, or longer than %d bytes", p.Match, maxKeyPart)
 	case p.keySources[0].plain():
-		return derived.Plain(value), p.checkKeyPattern(value)
+		return stored.PlainID(value), p.checkKeyPattern(value)
 	case json.Valid([]byte(value)):
 		return "", fmt.Errorf("the key of the route %q depends on whether the field is a JSON string, which is not known: %s", p.Match, advice)
 	}
@@ -142,5 +142,5 @@ func (p *Policy) keyOfField(value string) (onced.Key, error) {
 	if reason := notKeys[literals[0]]; reason != "" {
 		return "", fmt.Errorf("the key is %s", reason)
 	}
-	return derived.Key(literals[0]), nil
+	return stored.DerivedKey(literals[0]), nil
 }

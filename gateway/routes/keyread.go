@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file finds the key in a request.
@@ -147,22 +147,22 @@ func (r *keyReader) key(s keySource) (key onced.Key, err error) {
 		}
 	}
 	if !s.plain() {
-		return derived.Key(texts...), nil
+		return stored.DerivedKey(texts...), nil
 	}
 	if err := r.Policy.checkKeyPattern(texts[0]); err != nil {
 		return "", err
 	}
-	if derived.IsPlaceholder(texts[0]) {
+	if stored.IsPlaceholder(texts[0]) {
 		return "", onced.Problemf(onced.CodeKeyInvalid, "the %s is %.40q, which looks like a missing value or a template; all operations would share this key",
 			s.parts[0].Describe(), texts[0])
 	}
-	return derived.Plain(texts[0]), nil
+	return stored.PlainID(texts[0]), nil
 }
 
 // notKeys describes the JSON values that do not identify an operation.
 var notKeys = map[string]string{"null": "null", `""`: "empty", "{": "an object", "[": "an array", "u": "not valid Unicode"}
 
-// text returns the text of a part for derived.Key.
+// text returns the text of a part for stored.DerivedKey.
 func (r *keyReader) text(part keyPart) (text string, err error) {
 	switch part.Kind {
 	case fingerprint.InHeader:

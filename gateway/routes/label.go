@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file finds the values of labels in a request. If the service could read another value than the gateway, a guard
@@ -111,7 +111,7 @@ func (s sighting) value(name string) (string, error) {
 	switch err := onced.CheckLabelValue(name, value); {
 	case err != nil:
 		return "", errors.New(onced.AsProblem(err).Detail)
-	case derived.HasPlaceholder(value):
+	case stored.HasPlaceholder(value):
 		return "", fmt.Errorf("it is %.40q, which looks like a missing value or a template", value)
 	case slices.ContainsFunc(s.rivals, func(rival string) bool { return rival != value }):
 		return "", errors.New("the service could read another value: send it once, under its exact name, and without characters that servers remove or decode again")

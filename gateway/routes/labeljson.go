@@ -7,8 +7,8 @@ import (
 	"io"
 	"strconv"
 
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 )
 
 var (
@@ -78,7 +78,7 @@ func (w *jsonWalk) read(exact bool) error {
 	if err != nil {
 		return err
 	}
-	text, err := derived.Label("", value)
+	text, err := stored.DerivedLabel("", value)
 	if err != nil && exact {
 		return errNotLabel
 	}

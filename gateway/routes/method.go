@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/internal/methods"
+	"github.com/onced/onced/internal/protect"
 )
 
 // NeverProtected reports whether no route without pays can match the method.
@@ -22,5 +22,5 @@ func checkMethod(method string) error {
 	if strings.Trim(strings.TrimSuffix(strings.ToUpper(method), "-CONTROL"), "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
 		return fmt.Errorf("invalid method %q: expected upper-case letters, such as POST, and one entry for each method", method)
 	}
-	return methods.Check(method)
+	return protect.CheckMethod(method)
 }

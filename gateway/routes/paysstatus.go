@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file reads the status of an order from the response to its lookup.
@@ -63,7 +63,7 @@ func (p *Policy) OrderStatus(body []byte) (onced.OrderStatus, error) {
 	if kind := value.Kind(); kind == '{' || kind == '[' {
 		return "", fmt.Errorf("the field %s is an object or a list: expected pays.field to name a single value", field)
 	}
-	text, err := derived.Label("", value)
+	text, err := stored.DerivedLabel("", value)
 	if err != nil || value.Kind() == 'n' {
 		text = string(value)
 	}

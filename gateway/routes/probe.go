@@ -20,7 +20,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
-	"github.com/onced/onced/internal/frozen"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 )
@@ -184,7 +183,7 @@ func (p *Policy) ProbeURL(key onced.Key, segments []string) (*url.URL, error) {
 func (s *Settings) servicesOf(secret []byte, p *Policy) []string {
 	identify := func(upstream, machine string) string {
 		mac := hmac.New(sha256.New, secret)
-		mac.Write([]byte(frozen.Sprintf("onced gateway service v1 %q %q %q %q", s.Account.Header, p.Match, upstream, machine)))
+		mac.Write([]byte(stored.Sprintf("onced gateway service v1 %q %q %q %q", s.Account.Header, p.Match, upstream, machine)))
 		return base64.RawURLEncoding.EncodeToString(mac.Sum(nil)[:12])
 	}
 	services := []string{identify(s.Upstream.String(), s.machine)}

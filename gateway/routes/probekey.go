@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 )
 
 // A service knows an operation either by the Idempotency-Key that it received, or by the parts of the request that the key
@@ -130,16 +130,16 @@ var errNoPlainKey = errors.New("the ID has spaces or special characters, or is t
 // keyValue returns the value of {key} or of a numbered variable.
 func (p *Policy) keyValue(name string, key onced.Key) (string, error) {
 	switch {
-	case name == "key" && derived.Is(key) && slices.ContainsFunc(p.keySources, keySource.hasText):
+	case name == "key" && stored.IsDerived(key) && slices.ContainsFunc(p.keySources, keySource.hasText):
 		return "", errNoPlainKey
 	case name == "key" || name == receivedKey:
 		return string(key), nil
 	}
 	source := p.keySources[0]
-	if source.scope == "" || source.plain() && !derived.Is(key) {
+	if source.scope == "" || source.plain() && !stored.IsDerived(key) {
 		return string(key), nil
 	}
-	texts, ok := derived.Texts(key)
+	texts, ok := stored.DerivedTexts(key)
 	if !ok || len(texts) != len(source.parts) {
 		return "", errNoPlainKey
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 func TestLookupsOfParts(t *testing.T) {
@@ -21,13 +21,13 @@ func TestLookupsOfParts(t *testing.T) {
 		{"key_from: [body:/id]", "/events?id={body:/id}&o={path:id}", `7:"a&\"/"`, "/events?id=a%26%22%2F&o=7"},
 		{"key_from: [body:/id]", "/events/{body:/id}", `2:42`, "/events/42"},
 		{"key_from: [body:/id]", "/events/{body:/id}", `4:".."`, errAmbiguousProbe.Error()},
-		{"key_from: [body:/id]", "/events/{body:/id}", derived.Key(`"a b"`), errNoPlainKey.Error()},
+		{"key_from: [body:/id]", "/events/{body:/id}", stored.DerivedKey(`"a b"`), errNoPlainKey.Error()},
 		{"key_from: [body:/id]", "/events/{key}", `7:"evt_1"`, "/events/7:%22evt_1%22"},
 		{"key_from: [[header:x-hook, body:/id]]", "/e/{body:/id}/{header:X-HOOK}", `3:"h"3:"e"`, "/e/e/%22h%22"},
 		{"key_from: [header:X-Hook]", "/e/{header:X-Hook}", `1:a`, "/e/1:a"},
 		{"key_from: [form:k]", "/e/{key}", "v", "/e/v"},
-		{"key_from: [form:k]", "/e/{form:k}", derived.Plain("1:a"), "/e/1:a"},
-		{"key_from: [form:k]", "/e/{key}", derived.Plain("a b"), errNoPlainKey.Error()},
+		{"key_from: [form:k]", "/e/{form:k}", stored.PlainID("1:a"), "/e/1:a"},
+		{"key_from: [form:k]", "/e/{key}", stored.PlainID("a b"), errNoPlainKey.Error()},
 		{"key_from: [header:Idempotency-Key, form:k]", "/e/{key}", "v", "/e/v"},
 		{"key_from: [form:k]", "/e/{header:Idempotency-Key}", "sha256:a", "/e/sha256:a"},
 		{"key_from: [path:id]", "/orders/{id}/payment", "decoy", "/orders/decoy/payment"},
@@ -111,7 +111,7 @@ func FuzzLookupOfParts(f *testing.F) {
 			return
 		}
 		seen := map[string]bool{}
-		for _, key := range []onced.Key{derived.Key("1", "2"), derived.Key("3", "2"), derived.Key("1", "3")} {
+		for _, key := range []onced.Key{stored.DerivedKey("1", "2"), stored.DerivedKey("3", "2"), stored.DerivedKey("1", "3")} {
 			u, err := p.ProbeURL(key, []string{"2"})
 			if err != nil {
 				return

@@ -7,13 +7,13 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // SecretSearch finds out which reading of a secret's file the live keys were written with. Earlier releases took a byte
 // order mark, UTF-16, or a comment for a part of the secret, and their keys are found only with that reading.
 type SecretSearch struct {
-	File    textfile.Secret
+	File    usertext.Secret
 	Records interface {
 		List(context.Context, onced.ListRequest) (onced.ListResult, error)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/issuers"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 )
 
 // tokenLeeway is how far the clocks of the gateway and the issuer can differ.
@@ -140,7 +140,7 @@ func isFor(audience string, aud jwt.Audience, clientID json.RawMessage) bool {
 }
 
 func (v *tokenVerifier) caller(issuer, value string) Caller {
-	return Caller{Tenant: notes.TokenTenant(issuer, v.claim, value), Issuer: issuer, Name: value}
+	return Caller{Tenant: stored.TokenTenant(issuer, v.claim, value), Issuer: issuer, Name: value}
 }
 
 var wholeNumber = regexp.MustCompile(`^-?[0-9]+$`)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/jwks"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // minTokenSecret is the shortest secret that HS256 allows (RFC 7518 §3.2), in bytes.
@@ -41,11 +41,11 @@ func readPublicKeys(source string) (k tokenKeys, err error) {
 // readTokenSecret reads the secret that the issuer shares with the service. The issuer may decode the file, trim it, or take
 // it as it is, so each of these readings is a key.
 func readTokenSecret(file string) (k tokenKeys, err error) {
-	content, err := textfile.ReadBytes(file, textfile.MaxSize)
+	content, err := usertext.ReadBytes(file, usertext.MaxSize)
 	if err != nil {
 		return k, err
 	}
-	secret := textfile.ParseSecret(content)
+	secret := usertext.ParseSecret(content)
 	if bytes.HasPrefix(secret.Value, []byte("-----BEGIN")) || bytes.HasPrefix(secret.Value, []byte("{")) {
 		return k, fmt.Errorf("%s contains keys, not a secret: use jwt_keys", file)
 	}

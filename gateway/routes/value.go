@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Duration is a duration as written in the file, for example "30s". It remains text until Compile parses
@@ -20,7 +20,7 @@ func (d Duration) parse(def, low, high time.Duration) (time.Duration, error) {
 	if d == "" {
 		return def, nil
 	}
-	v, err := units.ParseDuration(string(d))
+	v, err := usertext.ParseDuration(string(d))
 	if err != nil {
 		return 0, err
 	}
@@ -53,7 +53,7 @@ func (s Size) parse(def, high int64) (int64, error) {
 	if s == "" {
 		return def, nil
 	}
-	n, err := units.ParseSize(string(s))
+	n, err := usertext.ParseSize(string(s))
 	if err != nil {
 		return 0, err
 	}

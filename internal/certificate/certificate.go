@@ -16,14 +16,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // indentation is what a block keeps when it is copied from a YAML file or a page. The PEM decoder would skip such a block.
 var indentation = regexp.MustCompile(`(?m)^[ \t]+`)
 
 func readPEM(file string) ([]byte, error) {
-	text, err := textfile.Read(file)
+	text, err := usertext.Read(file)
 	return indentation.ReplaceAll(text, nil), err
 }
 

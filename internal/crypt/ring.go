@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // MaxKeys is the largest number of keys in a file.
@@ -21,12 +21,12 @@ func Load(path string) (Ring, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := textfile.Read(path)
+	text, err := usertext.Read(path)
 	if err != nil {
 		return nil, err
 	}
 	var ring Ring
-	for i, line := range textfile.Lines([]byte(strings.ReplaceAll(string(text), textfile.Mark, ""))) { // Joined files have several marks.
+	for i, line := range usertext.Lines([]byte(strings.ReplaceAll(string(text), usertext.Mark, ""))) { // Joined files have several marks.
 		if line == "" {
 			continue
 		}

@@ -1,7 +1,3 @@
-// Package intake decides which work a cluster in trouble turns away (spec §3.8).
-//
-// Only work that has not begun is refused. That costs its caller a retry, whereas a refusal in the middle of an operation
-// could leave its outcome unknown, or make it run again.
 package intake
 
 import (
@@ -10,8 +6,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 )
+
+// This file decides which work a cluster in trouble turns away (spec §3.8).
+//
+// Only work that has not begun is refused. That costs its caller a retry, whereas a refusal in the middle of an operation
+// could leave its outcome unknown, or make it run again.
 
 // The values of onced.Problem.Refused.
 const (
@@ -44,7 +45,7 @@ func Continues(r onced.ReserveRequest) bool {
 // for the lock that a payment without a key takes first.
 func Begins(r onced.ReserveRequest) bool {
 	if r.Scope == onced.InternalScope {
-		return strings.HasPrefix(string(r.Key), notes.Keyless+".")
+		return strings.HasPrefix(string(r.Key), stored.KeylessNote+".")
 	}
 	return !Continues(r)
 }

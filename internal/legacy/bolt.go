@@ -12,7 +12,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 func readOnly() *bbolt.Options { return &bbolt.Options{ReadOnly: true, Timeout: time.Second} }
@@ -29,12 +29,12 @@ func readBoltLog(path string, after uint64, use func(*raft.Log) error) error {
 		for index := after + 1; index <= last && err == nil; index++ {
 			entry := new(raft.Log)
 			if err := log.GetLog(index, entry); err != nil {
-				return fmt.Errorf("%w: entry %d: %w", datafile.ErrDamaged, index, err)
+				return fmt.Errorf("%w: entry %d: %w", disk.ErrDamaged, index, err)
 			}
 			head := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), entry.Term)
 			sum := xxhash.Sum64(append(append(head, byte(entry.Type)), entry.Data...))
 			if !bytes.Equal(entry.Extensions, binary.BigEndian.AppendUint64(nil, sum)) {
-				return fmt.Errorf("%w: the checksum of entry %d is wrong", datafile.ErrDamaged, index)
+				return fmt.Errorf("%w: the checksum of entry %d is wrong", disk.ErrDamaged, index)
 			}
 			entry.Extensions = nil
 			err = use(entry)
@@ -56,7 +56,7 @@ func readStable(path string) (map[string][]byte, error) {
 		return db.View(func(tx *bbolt.Tx) error {
 			stable, sealed := tx.Bucket([]byte("stable")), tx.Bucket([]byte("sealed"))
 			if stable == nil || sealed == nil {
-				return fmt.Errorf("%w: Raft's term and vote are missing", datafile.ErrDamaged)
+				return fmt.Errorf("%w: Raft's term and vote are missing", disk.ErrDamaged)
 			}
 			var all []byte
 			err := stable.ForEach(func(key, value []byte) error {
@@ -66,7 +66,7 @@ func readStable(path string) (map[string][]byte, error) {
 				return nil
 			})
 			if seal := sealed.Get([]byte("seal")); len(seal) != 24 || binary.BigEndian.Uint64(seal[8:]) != xxhash.Sum64(all) {
-				return errors.Join(err, fmt.Errorf("%w: the checksum of Raft's term and vote is wrong", datafile.ErrDamaged))
+				return errors.Join(err, fmt.Errorf("%w: the checksum of Raft's term and vote is wrong", disk.ErrDamaged))
 			}
 			return err
 		})
@@ -74,7 +74,7 @@ func readStable(path string) (map[string][]byte, error) {
 }
 
 func inBolt(path string, read func() error) error {
-	if err := datafile.ReadBolt(path, read); err != nil {
+	if err := disk.ReadBolt(path, read); err != nil {
 		return fmt.Errorf("reading %s: %w", path, err)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // Dir describes a data directory of level 1. The caller must hold the directory's lock while it uses a Dir.
@@ -118,7 +118,7 @@ func readSealed(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	if err := datafile.Unseal(data, v); err != nil {
+	if err := disk.Unseal(data, v); err != nil {
 		return fmt.Errorf("reading %s: %w", path, err)
 	}
 	return nil
@@ -133,12 +133,12 @@ func (d *Dir) ReadLog(use func(*raft.Log) error) error {
 	kind := strings.TrimSpace(string(name))
 	read := map[string]func(path string, after uint64, use func(*raft.Log) error) error{"log.db": readBoltLog, "wal": readWAL}[kind]
 	if read == nil {
-		return fmt.Errorf("%w: raft/CURRENT names the log %.40q, expected log.db or wal", datafile.ErrDamaged, kind)
+		return fmt.Errorf("%w: raft/CURRENT names the log %.40q, expected log.db or wal", disk.ErrDamaged, kind)
 	}
 	next := d.Snapshot.Index + 1
 	return read(filepath.Join(d.path, "raft", kind), d.Snapshot.Index, func(entry *raft.Log) error {
 		if entry.Index != next {
-			return fmt.Errorf("%w: entry %d of Raft's log is missing", datafile.ErrDamaged, next)
+			return fmt.Errorf("%w: entry %d of Raft's log is missing", disk.ErrDamaged, next)
 		}
 		next++
 		switch entry.Type {
@@ -147,7 +147,7 @@ func (d *Dir) ReadLog(use func(*raft.Log) error) error {
 		case raft.LogCommand:
 			entry.Data = append(entryMark[:len(entryMark):len(entryMark)], entry.Data...)
 			if _, _, err := DecodeEntry(entry.Data); err != nil {
-				return fmt.Errorf("%w: entry %d of Raft's log: %w", datafile.ErrDamaged, entry.Index, err)
+				return fmt.Errorf("%w: entry %d of Raft's log: %w", disk.ErrDamaged, entry.Index, err)
 			}
 		}
 		return use(entry)

@@ -23,6 +23,6 @@
 //
 //   - Converting a row and applying an entry can happen in either order, with the same result. Nodes whose tables were
 //     at different entries thus end up identical.
-//   - Damage is an error that wraps datafile.ErrDamaged. Only an incomplete last append to the log is ignored, because it
+//   - Damage is an error that wraps disk.ErrDamaged. Only an incomplete last append to the log is ignored, because it
 //     was never acknowledged.
 package legacy

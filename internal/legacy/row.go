@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // The flags of an encoded row.
@@ -97,7 +97,7 @@ func (d *decoder) bytes() []byte { return d.take(d.uvarint()) }
 // finish returns an error unless the whole input was valid.
 func (d *decoder) finish(what string) error {
 	if d.failed || len(d.b) != 0 {
-		return fmt.Errorf("%w: %s cannot be decoded", datafile.ErrDamaged, what)
+		return fmt.Errorf("%w: %s cannot be decoded", disk.ErrDamaged, what)
 	}
 	return nil
 }

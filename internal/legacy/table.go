@@ -10,7 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // The keys of the table. Its indexes of open and due records follow from these, and are not read.
@@ -125,7 +125,7 @@ func (t *Table) scan(space byte, use func(key, value []byte) error) (err error) 
 func decodeKey(key []byte, parts int) (id onced.ID, owner string, err error) {
 	p := bytes.SplitN(key, []byte{0}, 4)
 	if len(p) != parts {
-		return id, "", fmt.Errorf("%w: the table has the invalid key %q", datafile.ErrDamaged, key)
+		return id, "", fmt.Errorf("%w: the table has the invalid key %q", disk.ErrDamaged, key)
 	}
 	if parts == 4 {
 		owner = string(p[3])

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 // A log of the kind wal consists of segments.json and the segments that it names. Numbers are little-endian:
@@ -61,7 +61,7 @@ func readWAL(dir string, after uint64, use func(*raft.Log) error) error {
 		entries, end := s.decode(data)
 		next := s.BaseIndex + uint64(len(entries))
 		if len(data) < s.SizeLimit || sealed && next <= s.MaxIndex || !sealed && hasLaterAppend(data[end:], next) {
-			return fmt.Errorf("reading %s: %w after entry %d", path, datafile.ErrDamaged, next-1)
+			return fmt.Errorf("reading %s: %w after entry %d", path, disk.ErrDamaged, next-1)
 		}
 		for _, entry := range entries {
 			if entry.Index <= after || entry.Index < s.MinIndex || sealed && entry.Index > s.MaxIndex {

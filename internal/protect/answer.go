@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/timelimit"
 )
 
 // Finder looks up the operation of a question in the service. It returns the operation's response, or ErrNotFound. Any
@@ -27,7 +26,7 @@ type Answerer struct {
 
 // Answer looks up the operation of q, and reports the result. It logs failures, after which the cluster asks again.
 func (a *Answerer) Answer(ctx context.Context, q onced.Question) {
-	response, failure := timelimit.Call(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
+	response, failure := CallWithin(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
 	if ctx.Err() != nil {
 		return
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/timelimit"
 )
 
 // observedLookupTime limits how long the lookup of its order delays a request that runs in any case.
@@ -34,7 +33,7 @@ func (o *Operation) ObserveOrder(ctx context.Context) {
 }
 
 func (o *Operation) orderStatus(ctx context.Context, limit time.Duration) onced.OrderStatus {
-	status, err := timelimit.Call(context.WithoutCancel(ctx), limit, o.LookUpOrder)
+	status, err := CallWithin(context.WithoutCancel(ctx), limit, o.LookUpOrder)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("it has no result within %s: %w", limit, err)
 	}

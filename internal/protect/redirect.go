@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 )
 
 // A service can redirect a request with 307 or 308, for example to add a slash to the path. Nothing has
@@ -61,7 +61,7 @@ func (o *Operation) storeRedirect(ctx context.Context) error {
 	retention := cmp.Or(o.Request.Retention, onced.DefaultRetention) + redirectSlack
 	redirect := *o.ending.Redirect
 	redirect.BodyOmitted = false // clients need only the headers
-	subject := &onced.Subject{Labels: map[string]string{notes.RedirectLabel: notes.KeyDigest(o.Request.ID)}}
+	subject := &onced.Subject{Labels: map[string]string{stored.RedirectLabel: stored.KeyDigest(o.Request.ID)}}
 	err := storeInternal(ctx, o.internal(), onced.ReserveRequest{ID: id, Retention: min(retention, onced.MaxRetention), Subject: subject}, &redirect)
 	switch onced.CodeOf(err) {
 	case onced.CodeResponseTooLarge, onced.CodeInvalidRequest, onced.CodeQuotaExceeded:
@@ -96,7 +96,7 @@ func (o *Operation) ReplayRedirect(ctx context.Context, conflict error) (onced.R
 func (o *Operation) redirectID() onced.ID {
 	r := o.Request
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.Scope, r.Key, r.Fingerprint))
-	return onced.ID{Tenant: r.Tenant, Scope: InternalScope, Key: onced.Key(notes.Redirect + "." + base64.RawURLEncoding.EncodeToString(sum[:]) + ".")}
+	return onced.ID{Tenant: r.Tenant, Scope: InternalScope, Key: onced.Key(stored.RedirectNote + "." + base64.RawURLEncoding.EncodeToString(sum[:]) + ".")}
 }
 
 func (o *Operation) internal() onced.Keeper {

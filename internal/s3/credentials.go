@@ -12,7 +12,7 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // rotationTime is how long a program may take between two writes that together replace the credentials in a file.
@@ -54,10 +54,10 @@ func (c Config) openSource() (*source, error) {
 		}
 	case c.AccessKeyFile != "":
 		s.name = "access_key_file and secret_key_file"
-		if s.keys.id, err = textfile.Word(c.AccessKeyFile); err != nil {
+		if s.keys.id, err = usertext.Word(c.AccessKeyFile); err != nil {
 			return nil, fmt.Errorf("access_key_file: %w", err)
 		}
-		if s.keys.secret, err = textfile.Word(c.SecretKeyFile); err != nil {
+		if s.keys.secret, err = usertext.Word(c.SecretKeyFile); err != nil {
 			return nil, fmt.Errorf("secret_key_file: %w", err)
 		}
 	default:

@@ -8,7 +8,7 @@ import (
 
 	"gopkg.in/ini.v1"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 var profileFormat = ini.LoadOptions{
@@ -29,12 +29,12 @@ var wrappedValue = regexp.MustCompile(`^[a-z0-9+/]+==?$`)
 //
 // MinIO's reader is not used, because it runs the command in credential_process.
 func readProfile(path, profile string) (keys, error) {
-	text, err := textfile.Read(path)
+	text, err := usertext.Read(path)
 	if err != nil {
 		return keys{}, err
 	}
 	malformed := fmt.Errorf("%s: expected [%s] and then lines such as aws_access_key_id = KEY", path, profile)
-	file, err := ini.LoadSources(profileFormat, []byte(strings.Join(textfile.Lines(text), "\n")))
+	file, err := ini.LoadSources(profileFormat, []byte(strings.Join(usertext.Lines(text), "\n")))
 	if err != nil || len(file.Sections()[0].Keys()) > 0 { // That section has the lines before the first header.
 		return keys{}, malformed
 	}

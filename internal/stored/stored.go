@@ -1,8 +1,3 @@
-// Package stored names the sentences that serve as state: they are kept in the table, and code compares them.
-//
-// Never reword one. Records of earlier releases would no longer match, and nodes of two releases would compute
-// different tables from the same log. [onced.NotMigrated] and [onced.NotTrusted] are compared too, but they are only
-// sent, and they are released names of the root package.
 package stored
 
 import (
@@ -11,6 +6,12 @@ import (
 
 	"github.com/onced/onced"
 )
+
+// This file names the sentences that serve as state: they are kept in the table, and code compares them.
+//
+// Never reword one. Records of earlier releases would no longer match, and nodes of two releases would compute
+// different tables from the same log. [onced.NotMigrated] and [onced.NotTrusted] are compared too, but they are only
+// sent, and they are released names of the root package.
 
 // The values of UnknownReason that keep a key from being settled automatically.
 const (

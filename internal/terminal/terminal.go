@@ -1,4 +1,3 @@
-// Package terminal keeps the text of clients, services, and nodes from controlling the terminal of an operator.
 package terminal
 
 import (
@@ -9,6 +8,8 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 )
+
+// This file keeps the text of clients, services, and nodes from controlling the terminal of an operator.
 
 // NewWriter returns a writer that escapes all but visible characters, spaces, tabs, and line feeds. An escaped character
 // looks like \u001b, so JSON keeps its meaning. A byte that is not valid UTF-8 looks like \xff, so binary data must be

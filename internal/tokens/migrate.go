@@ -3,7 +3,7 @@ package tokens
 import (
 	"regexp"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // FirstOperator has the rights that the role operator had in the first release.
@@ -16,7 +16,7 @@ var operatorLine = regexp.MustCompile(`(?im)^([^\S\n]*sha256:\S+[^\S\n]+\S+[^\S\
 // and the tokens that have changed. It changes nothing in a file that the first release could not have read: that file was
 // migrated before, or its operator tokens are meant to have no other roles.
 func Migrate(content []byte) (migrated []byte, operators []Credential) {
-	for _, line := range textfile.Lines(content) {
+	for _, line := range usertext.Lines(content) {
 		fields := fieldsOf(line)
 		if len(fields) == 0 {
 			continue

@@ -17,7 +17,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9._:@/-]{1,64}$`)
@@ -123,7 +123,7 @@ func (t *Table) Lookup(token string) (Credential, bool) {
 
 // Load reads a tokens file.
 func Load(path string) (*Table, error) {
-	content, err := textfile.Read(path)
+	content, err := usertext.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func Load(path string) (*Table, error) {
 // revoked.
 func Parse(content []byte) (*Table, error) {
 	t := &Table{map[[sha256.Size]byte]Credential{}}
-	for i, line := range textfile.Lines(content) {
+	for i, line := range usertext.Lines(content) {
 		fields := fieldsOf(line)
 		if len(fields) == 0 {
 			continue

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 var (
@@ -156,7 +156,7 @@ func (d duration) AppendText(b []byte) ([]byte, error) {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *duration) UnmarshalText(text []byte) error {
-	parsed, err := units.ParseDuration(string(text))
+	parsed, err := usertext.ParseDuration(string(text))
 	*d = duration(parsed)
 	return err
 }

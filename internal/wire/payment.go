@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // PaysHeader has the name in the pays of a gateway's route. It tells a middleware in the service that the gateway holds the order.
@@ -52,7 +52,7 @@ func (o *orderParts) UnmarshalJSONFrom(dec *jsontext.Decoder) (err error) {
 		return err
 	}
 	for _, value := range values {
-		part, err := derived.Label("order", value)
+		part, err := stored.DerivedLabel("order", value)
 		if err != nil {
 			return errors.New("expected a string, an integer, or a list of them")
 		}

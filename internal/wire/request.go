@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 type reserveBody struct {
@@ -59,7 +59,7 @@ func (b reserveBody) request(id onced.ID) (onced.ReserveRequest, error) {
 		Route: b.Route, Request: b.Request, Service: b.Service,
 		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step,
 		Subject: b.Subject.subject(), ObserveGuards: b.Observe, Pays: b.Pays.payment(), Operation: b.Operation}
-	return r, cmp.Or(validateReserve(r), derived.CheckGuards(r.Subject), derived.CheckOrder(r.Pays))
+	return r, cmp.Or(validateReserve(r), stored.CheckGuards(r.Subject), stored.CheckOrder(r.Pays))
 }
 
 // validateReserve validates r with its defaults. It skips the fingerprint of a named operation's input, which is expensive

@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/timestamp"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // DecodeSavedList is like DecodeList, for a list that a person may have edited. It stops after max records.
@@ -17,7 +17,7 @@ func DecodeSavedList(data []byte, max int) (onced.ListResult, error) {
 		upTo[*recordBody](max, "records"),
 		fromText(func(s *state, text []byte) error { return s.UnmarshalText(bytes.ToLower(text)) }),
 		fromText(func(i *onced.Instant, text []byte) (err error) {
-			*i, err = timestamp.ParseExpiry(string(text)) // These times say whether an operation may still be running.
+			*i, err = usertext.ParseExpiry(string(text)) // These times say whether an operation may still be running.
 			return err
 		}),
 	)))

@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // subjectBody has the labels and guards of a reserve, a record, or an item (spec §3.16).
@@ -65,7 +65,7 @@ func (l *labels) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 		if err != nil {
 			return err
 		}
-		text, err := derived.Label(name, value)
+		text, err := stored.DerivedLabel(name, value)
 		if err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
 		}

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/timestamp"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // itemBody is an item of an import or an export (spec §5.16).
@@ -52,13 +52,13 @@ type (
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *eventTime) UnmarshalText(text []byte) (err error) {
-	t.Instant, err = timestamp.ParseEvent(string(text))
+	t.Instant, err = usertext.ParseEventTime(string(text))
 	return err
 }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *expiryTime) UnmarshalText(text []byte) (err error) {
-	t.Instant, err = timestamp.ParseExpiry(string(text))
+	t.Instant, err = usertext.ParseExpiry(string(text))
 	return err
 }
 

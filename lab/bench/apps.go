@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/internal/apps"
 	"github.com/onced/onced/lab/bench/report"
@@ -29,7 +29,7 @@ type appsCommand struct {
 }
 
 func parseApps(args []string) (*appsCommand, error) {
-	c := &appsCommand{Options: apps.Options{Callers: []int{1, 32}, Progress: progress.New(os.Stderr)}}
+	c := &appsCommand{Options: apps.Options{Callers: []int{1, 32}, Progress: terminal.NewBar(os.Stderr)}}
 	f := flag.NewFlagSet("lab/bench/run apps", flag.ContinueOnError)
 	names := f.String("only", strings.Join(apps.Names, ","), "`applications` to measure")
 	f.StringVar(&c.commit, "baseline-commit", "", "also measure the clients of this `commit`, with the same nodes")

@@ -6,10 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 const (
@@ -26,7 +25,7 @@ func (r *workloadRun) snapshot(ctx context.Context) error {
 		return err
 	}
 	keys := clients.NewKeys(16 << 10).Keep(minRetention)
-	result, err := r.run(ctx, load.Options{Callers: 128, Duration: snapshotDuration, Rate: r.rate}, keys.Pair)
+	result, err := r.run(ctx, harness.LoadOptions{Callers: 128, Duration: snapshotDuration, Rate: r.rate}, keys.Pair)
 	if err != nil {
 		return err
 	}
@@ -65,7 +64,7 @@ func (r *workloadRun) snapshots(ctx context.Context) (map[string]float64, error)
 func (r *workloadRun) catchUp(ctx context.Context) error {
 	cluster := r.system.Cluster
 	n := cluster.Except(cluster.Leader(ctx))[0]
-	if err := n.Stop(nodes.StopTimeout); err != nil {
+	if err := n.Stop(harness.StopTimeout); err != nil {
 		return err
 	}
 	all := r.system.APIs
@@ -80,14 +79,14 @@ func (r *workloadRun) catchUp(ctx context.Context) error {
 		return err
 	}
 	type outcome struct {
-		load.Result
+		harness.LoadResult
 		err error
 	}
 	running, stop := context.WithCancel(ctx)
 	others := make(chan outcome, 1)
 	keys := clients.NewKeys(responseBytes)
 	go func() {
-		result, err := r.run(running, load.Options{Callers: 128, Duration: catchUpTimeout, Rate: r.rate}, keys.Pair)
+		result, err := r.run(running, harness.LoadOptions{Callers: 128, Duration: catchUpTimeout, Rate: r.rate}, keys.Pair)
 		others <- outcome{result, err}
 	}()
 	start := time.Now()
@@ -97,7 +96,7 @@ func (r *workloadRun) catchUp(ctx context.Context) error {
 	}
 	elapsed := time.Since(start)
 	if err == nil {
-		load.Sleep(ctx, min(r.short, 5*time.Second)-elapsed) // for enough samples
+		harness.Sleep(ctx, min(r.short, 5*time.Second)-elapsed) // for enough samples
 	}
 	stop()
 	result := <-others
@@ -112,7 +111,7 @@ func (r *workloadRun) catchUp(ctx context.Context) error {
 
 // waitCaughtUp waits until the node is ready and has everything that another node had at the time
 // of the call.
-func (r *workloadRun) waitCaughtUp(ctx context.Context, n *nodes.Node) error {
+func (r *workloadRun) waitCaughtUp(ctx context.Context, n *harness.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	other, err := r.system.Cluster.Except(n)[0].Status(ctx)
@@ -122,7 +121,7 @@ func (r *workloadRun) waitCaughtUp(ctx context.Context, n *nodes.Node) error {
 	if err := r.system.Cluster.WaitReady(ctx, n); err != nil {
 		return err
 	}
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		status, err := n.Status(ctx)
 		if err == nil && status.AppliedIndex < other.AppliedIndex {
 			err = fmt.Errorf("%s has applied index %d of %d", n.Name, status.AppliedIndex, other.AppliedIndex)

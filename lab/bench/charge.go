@@ -8,10 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onced/onced/internal/histogram"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -48,7 +47,7 @@ type chargeRequest struct {
 
 // chargeRequests returns the requests in a random order, which is the same for all systems.
 func (o options) chargeRequests() (requests []chargeRequest) {
-	keys, seen := load.NewData(), make([]bool, o.keys)
+	keys, seen := harness.NewData(), make([]bool, o.keys)
 	for _, i := range rand.New(rand.NewPCG(7, 0)).Perm(o.chargeCount()) {
 		key := i % o.keys
 		requests = append(requests, chargeRequest{keys.Key(key), seen[key]})
@@ -60,14 +59,14 @@ func (o options) chargeRequests() (requests []chargeRequest) {
 // charge sends requests to a payment provider at a fixed rate. Their latency counts from the time when they were due.
 func (r *workloadRun) charge(ctx context.Context) error {
 	requests := r.chargeRequests()
-	o := load.Options{Callers: slices.Max(r.chargeCallers), Count: len(requests), Rate: r.chargeRate}
+	o := harness.LoadOptions{Callers: slices.Max(r.chargeCallers), Count: len(requests), Rate: r.chargeRate}
 	group := clients.New(r.system.Gateways, o.Callers, callTimeout)
 	defer group.Close()
-	var first, repeats histogram.Histogram
-	var result load.Result
+	var first, repeats harness.Histogram
+	var result harness.LoadResult
 	err := r.countDoubleCharges(ctx, chargeName(r.chargeRate), func() {
 		start := time.Now()
-		result = load.Run(ctx, o, func(_ context.Context, caller, i int) error {
+		result = harness.RunLoad(ctx, o, func(_ context.Context, caller, i int) error {
 			if !group[caller].Charge(requests[i].key) {
 				return errUnknownOutcome
 			}
@@ -97,12 +96,12 @@ func (r *workloadRun) crash(ctx context.Context) error {
 	}
 	const name = "Charges while the leader is killed"
 	requests := r.chargeRequests()
-	o := load.Options{Callers: mainCallers, Count: len(requests)}
+	o := harness.LoadOptions{Callers: mainCallers, Count: len(requests)}
 	group := clients.New(r.system.Gateways, o.Callers, callTimeout)
 	defer group.Close()
-	var result load.Result
+	var result harness.LoadResult
 	err = r.countDoubleCharges(ctx, name, func() {
-		result = load.Run(ctx, o, func(_ context.Context, caller, i int) error {
+		result = harness.RunLoad(ctx, o, func(_ context.Context, caller, i int) error {
 			if i == len(requests)/2 {
 				leader.Kill()
 			}

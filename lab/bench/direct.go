@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/frontend/redis"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 // sharedClient calls the system without a frontend, from many goroutines that share one client.
 func (r *workloadRun) sharedClient(ctx context.Context) error {
 	keys := r.expiring(clients.NewKeys(responseBytes), r.short)
-	var pair load.Operation
+	var pair harness.Operation
 	if r.system.Cluster == nil {
 		store := redis.Open(r.system.Redis[0], r.pipelines).Pipelined(r.pipelines)
 		defer store.Close()
@@ -32,8 +32,8 @@ func (r *workloadRun) sharedClient(ctx context.Context) error {
 		defer keeper.Close(ctx)
 		pair = func(ctx context.Context, _, i int) error { return keys.KeeperPair(ctx, keeper, i) }
 	}
-	result, err := r.throughput(sharedName, 1, func() (load.Result, error) {
-		return runLoad(ctx, load.Options{Callers: sharedCallers, Duration: r.short}, pair)
+	result, err := r.throughput(sharedName, 1, func() (harness.LoadResult, error) {
+		return runLoad(ctx, harness.LoadOptions{Callers: sharedCallers, Duration: r.short}, pair)
 	})
 	if err == nil {
 		r.addPairs(sharedName, result, keys)
@@ -44,11 +44,11 @@ func (r *workloadRun) sharedClient(ctx context.Context) error {
 // protocol sends the commands of idempotency middleware for Redis.
 func (r *workloadRun) protocol(ctx context.Context) error {
 	stored := clients.NewKeys(responseBytes)
-	if _, err := r.runRedis(ctx, load.Options{Callers: mainCallers, Count: replayedKeys}, stored.RedisPair); err != nil {
+	if _, err := r.runRedis(ctx, harness.LoadOptions{Callers: mainCallers, Count: replayedKeys}, stored.RedisPair); err != nil {
 		return err
 	}
 	for _, callers := range r.callers {
-		o, keys := load.Options{Callers: callers, Duration: r.short}, r.expiring(clients.NewKeys(responseBytes), r.short)
+		o, keys := harness.LoadOptions{Callers: callers, Duration: r.short}, r.expiring(clients.NewKeys(responseBytes), r.short)
 		pairs, err := r.runRedis(ctx, o, keys.RedisPair)
 		if err != nil {
 			return err
@@ -66,7 +66,7 @@ func (r *workloadRun) protocol(ctx context.Context) error {
 }
 
 // runRedis runs an operation on connections that are spread over the nodes. Every operation must succeed.
-func (r *workloadRun) runRedis(ctx context.Context, o load.Options, operate func(c *clients.Redis, i int) error) (load.Result, error) {
+func (r *workloadRun) runRedis(ctx context.Context, o harness.LoadOptions, operate func(c *clients.Redis, i int) error) (harness.LoadResult, error) {
 	var connections []*clients.Redis
 	defer func() {
 		for _, c := range connections {
@@ -76,11 +76,11 @@ func (r *workloadRun) runRedis(ctx context.Context, o load.Options, operate func
 	for i := range o.Callers {
 		c, err := clients.DialRedis(r.system.Redis[i%len(r.system.Redis)], r.system.Cluster == nil)
 		if err != nil {
-			return load.Result{}, err
+			return harness.LoadResult{}, err
 		}
 		connections = append(connections, c)
 	}
-	result := load.Run(ctx, o, func(_ context.Context, caller, i int) error {
+	result := harness.RunLoad(ctx, o, func(_ context.Context, caller, i int) error {
 		return operate(connections[caller], i)
 	})
 	if failed := result.Failed(); failed > 0 {

@@ -1,16 +1,16 @@
 package main
 
 import (
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 // countDiskWork runs a load of single pairs, and returns the work that all servers' disks did in the meantime.
-func (r *workloadRun) countDiskWork(run func() (load.Result, error)) (load.Result, disks.Counts, error) {
+func (r *workloadRun) countDiskWork(run func() (harness.LoadResult, error)) (harness.LoadResult, disks.Counts, error) {
 	before, err := r.programs.Disks.Counts()
 	if err != nil {
-		return load.Result{}, disks.Counts{}, err
+		return harness.LoadResult{}, disks.Counts{}, err
 	}
 	result, err := run()
 	if err != nil {
@@ -21,7 +21,7 @@ func (r *workloadRun) countDiskWork(run func() (load.Result, error)) (load.Resul
 }
 
 // addDiskWork reports the work of the disks. It reports nothing without --fs, or for the memory system.
-func (r *workloadRun) addDiskWork(name string, result load.Result, work disks.Counts) {
+func (r *workloadRun) addDiskWork(name string, result harness.LoadResult, work disks.Counts) {
 	if work == (disks.Counts{}) {
 		return
 	}

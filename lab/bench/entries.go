@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 // entries counts the log entries and the lookups of a pair. It has one caller, because the leader combines concurrent
@@ -19,7 +19,7 @@ func (r *workloadRun) entries(ctx context.Context) error {
 	}
 	keys, lookups := clients.NewKeys(responseBytes), 0
 	before, beforeErr := leader.Metrics(ctx)
-	result, err := r.run(ctx, load.Options{Callers: 1, Duration: r.short}, func(c *clients.Client, i int) error {
+	result, err := r.run(ctx, harness.LoadOptions{Callers: 1, Duration: r.short}, func(c *clients.Client, i int) error {
 		defer func() { lookups = c.Lookups }()
 		return keys.Pair(c, i)
 	})

@@ -10,10 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 const (
@@ -53,9 +52,9 @@ func (r *workloadRun) cutOff(ctx context.Context) error {
 	defer network.close()
 	var preparing error
 	measured := r.system.Cluster.Nodes[0]
-	cluster, err := nodes.New(nodes.Options{Binary: measured.Args[0], Dir: dir, Count: 3, Configure: func(n *nodes.Node) {
+	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: measured.Args[0], Dir: dir, Count: 3, Configure: func(n *harness.Node) {
 		n.Env = measured.Env
-		addr, err := nodes.FreeAddr()
+		addr, err := harness.FreeAddr()
 		n.Settings["cluster_addr"], n.Settings["cluster_advertise"] = addr, n.Peer
 		preparing = errors.Join(preparing, err, network.listen(n.Peer, n.Name, addr), r.programs.Disks.Mount(n.Data))
 	}})
@@ -81,8 +80,8 @@ func longestPause(ctx context.Context, apis []string, window time.Duration) time
 	group := clients.New(apis, 16, failoverTimeout)
 	defer group.Close()
 	keys := clients.NewKeys(responseBytes)
-	o := load.Options{Callers: len(group), Duration: window}
-	return load.Run(ctx, o, func(_ context.Context, caller, i int) error {
+	o := harness.LoadOptions{Callers: len(group), Duration: window}
+	return harness.RunLoad(ctx, o, func(_ context.Context, caller, i int) error {
 		err := keys.Pair(group[caller], i)
 		if err != nil {
 			group[caller].Next()
@@ -92,7 +91,7 @@ func longestPause(ctx context.Context, apis []string, window time.Duration) time
 }
 
 // restart restarts a process that was killed.
-func (r *workloadRun) restart(ctx context.Context, p *nodes.Process) error {
+func (r *workloadRun) restart(ctx context.Context, p *harness.Process) error {
 	if p.Running() {
 		return nil
 	}

@@ -8,10 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // minRetention keeps a key from expiring before it is completed, even on a busy machine.
@@ -43,7 +42,7 @@ func (r *workloadRun) fillTable(ctx context.Context, light time.Duration) error 
 	batches, start := r.fill/clients.BatchSize, time.Now()
 	r.fillKeys, r.fillDue = r.expiring(clients.NewKeys(responseBytes), 0), make([]time.Time, batches)
 	warmUp := min(time.Second, r.short)
-	_, err := r.run(ctx, load.Options{Callers: 8, Count: batches}, func(c *clients.Client, batch int) error {
+	_, err := r.run(ctx, harness.LoadOptions{Callers: 8, Count: batches}, func(c *clients.Client, batch int) error {
 		left := timeToFill(r.fill)
 		if batch >= batches/20+8 { // enough to know the speed of this system
 			left = time.Since(start) / time.Duration(batch) * time.Duration(batches-batch)
@@ -61,7 +60,7 @@ func (r *workloadRun) fillTable(ctx context.Context, light time.Duration) error 
 		r.expiries = append(r.expiries, expiry{clients.BatchSize, due, time.Millisecond})
 	}
 	fmt.Fprintf(os.Stderr, "  filled with %s keys in %.1f s\n", report.Number(float64(r.fill)), time.Since(start).Seconds())
-	_, err = r.run(ctx, load.Options{Callers: 256, Duration: warmUp}, clients.NewKeys(responseBytes).Pair)
+	_, err = r.run(ctx, harness.LoadOptions{Callers: 256, Duration: warmUp}, clients.NewKeys(responseBytes).Pair)
 	return err
 }
 
@@ -76,7 +75,7 @@ func (r *workloadRun) verifyExpiry(ctx context.Context) error {
 		defer cancel()
 		group := clients.New(r.system.APIs, 1, callTimeout)
 		defer group.Close()
-		return nodes.Poll(ctx, func() error { return r.fillKeys.Reuse(group[0], batch*clients.BatchSize) })
+		return harness.Poll(ctx, func() error { return r.fillKeys.Reuse(group[0], batch*clients.BatchSize) })
 	}
 	return nil
 }
@@ -101,20 +100,20 @@ func (all expiries) during(start time.Time, length time.Duration) (keys float64)
 }
 
 // wrote records that a measurement has just written keys. It returns how many keys expired for each of them.
-func (r *workloadRun) wrote(keys float64, result load.Result, retention time.Duration) float64 {
+func (r *workloadRun) wrote(keys float64, result harness.LoadResult, retention time.Duration) float64 {
 	start := time.Now().Add(-result.Elapsed)
 	r.expiries = append(r.expiries, expiry{keys, start.Add(retention), result.Elapsed})
 	return r.expiries.during(start, result.Elapsed) / keys
 }
 
 // addExpired is like wrote, and reports the result.
-func (r *workloadRun) addExpired(name string, keys float64, result load.Result, retention time.Duration) {
+func (r *workloadRun) addExpired(name string, keys float64, result harness.LoadResult, retention time.Duration) {
 	r.add(report.Metric{Name: name + ", expired keys per new key", IsContext: true}, r.wrote(keys, result, retention))
 }
 
 // countPurges returns a function that reports how many commands other than those of its pairs a node has applied since
 // this call. Nearly all of them delete expired keys, so their number shows whether the node keeps up with that.
-func (r *workloadRun) countPurges(ctx context.Context, n *nodes.Node) func(name string, pairs float64) error {
+func (r *workloadRun) countPurges(ctx context.Context, n *harness.Node) func(name string, pairs float64) error {
 	const applied = "onced_applied_commands_total"
 	before, beforeErr := n.Metrics(ctx)
 	return func(name string, pairs float64) error {

@@ -8,12 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/internal/histogram"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 const (
@@ -60,7 +58,7 @@ func (r *workloadRun) add(m report.Metric, value float64) {
 	fmt.Fprintf(os.Stderr, "  %-85s %s %s\n", m.Name, report.Number(value), m.Unit)
 }
 
-func (r *workloadRun) addLatency(name string, h *histogram.Histogram, quantiles ...float64) {
+func (r *workloadRun) addLatency(name string, h *harness.Histogram, quantiles ...float64) {
 	for _, q := range quantiles {
 		r.add(report.Metric{Name: fmt.Sprintf("%s, p%g", name, 100*q), Unit: "ms"}, milliseconds(h.Quantile(q)))
 	}
@@ -72,7 +70,7 @@ func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 
 type operation func(c *clients.Client, i int) error
 
 // run runs an operation from many clients.
-func (r *workloadRun) run(ctx context.Context, o load.Options, operate operation) (load.Result, error) {
+func (r *workloadRun) run(ctx context.Context, o harness.LoadOptions, operate operation) (harness.LoadResult, error) {
 	group := clients.New(r.system.APIs, o.Callers, callTimeout)
 	defer group.Close()
 	for _, c := range group {
@@ -82,9 +80,9 @@ func (r *workloadRun) run(ctx context.Context, o load.Options, operate operation
 	return runLoad(ctx, o, func(_ context.Context, caller, i int) error { return operate(group[caller], i) })
 }
 
-// runLoad is like load.Run, but returns an error if more than 1 percent of the operations fail.
-func runLoad(ctx context.Context, o load.Options, operate load.Operation) (load.Result, error) {
-	result := load.Run(ctx, o, operate)
+// runLoad is like harness.RunLoad, but returns an error if more than 1 percent of the operations fail.
+func runLoad(ctx context.Context, o harness.LoadOptions, operate harness.Operation) (harness.LoadResult, error) {
+	result := harness.RunLoad(ctx, o, operate)
 	if succeeded := int(result.Latency.Count()); ctx.Err() == nil && (succeeded == 0 || 100*result.Failed() > succeeded) {
 		return result, fmt.Errorf("%d operations succeeded, %d failed: %w", succeeded, result.Failed(), result.LastError)
 	}
@@ -93,7 +91,7 @@ func runLoad(ctx context.Context, o load.Options, operate load.Operation) (load.
 
 // store stores the keys from first up to end. Both must be multiples of the batch size.
 func (r *workloadRun) store(ctx context.Context, keys clients.Keys, first, end int) error {
-	batches := load.Options{Callers: 8, Count: (end - first) / clients.BatchSize}
+	batches := harness.LoadOptions{Callers: 8, Count: (end - first) / clients.BatchSize}
 	_, err := r.run(ctx, batches, func(c *clients.Client, i int) error { return keys.Batch(c, first/clients.BatchSize+i) })
 	return err
 }
@@ -105,7 +103,7 @@ func (r *workloadRun) waitReplicated(ctx context.Context, keys clients.Keys, i i
 	group := clients.New(r.system.APIs, len(r.system.APIs), callTimeout)
 	defer group.Close()
 	for _, c := range group {
-		if err := nodes.Poll(ctx, func() error { return keys.Replay(c, i) }); err != nil {
+		if err := harness.Poll(ctx, func() error { return keys.Replay(c, i) }); err != nil {
 			return err
 		}
 	}

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -29,7 +29,7 @@ func steadyName(bytes int) string {
 // steady measures what a pair costs a single node whose keys expire as fast as they arrive.
 func (r *workloadRun) steady(ctx context.Context, bytes int) error {
 	keys := r.expiring(clients.NewNoiseKeys(bytes), r.duration)
-	untilSteady := load.Options{Callers: oneNodeCallers, Duration: keys.Retention(0) + r.tombstone}
+	untilSteady := harness.LoadOptions{Callers: oneNodeCallers, Duration: keys.Retention(0) + r.tombstone}
 	result, err := r.run(ctx, untilSteady, keys.Batch)
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func (r *workloadRun) steady(ctx context.Context, bytes int) error {
 	r.wrote(batchedKeys(result), result, keys.Retention(0))
 	keys = r.expiring(clients.NewNoiseKeys(bytes), r.duration)
 	addPurges := r.countPurges(ctx, r.system.Cluster.Nodes[0])
-	step, result, err := r.step(ctx, load.Options{Callers: oneNodeCallers, Duration: r.duration}, keys)
+	step, result, err := r.step(ctx, harness.LoadOptions{Callers: oneNodeCallers, Duration: r.duration}, keys)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (r *workloadRun) growth(ctx context.Context) error {
 	batches := r.growthKeys / growthSteps / clients.BatchSize
 	for i := range growthSteps {
 		keys := clients.NewKeys(responseBytes)
-		step, _, err := r.step(ctx, load.Options{Callers: oneNodeCallers, Count: batches}, keys)
+		step, _, err := r.step(ctx, harness.LoadOptions{Callers: oneNodeCallers, Count: batches}, keys)
 		if err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func (r *workloadRun) growth(ctx context.Context) error {
 }
 
 // step sends batches to the single node and returns their cost.
-func (r *workloadRun) step(ctx context.Context, o load.Options, keys clients.Keys) (report.Step, load.Result, error) {
+func (r *workloadRun) step(ctx context.Context, o harness.LoadOptions, keys clients.Keys) (report.Step, harness.LoadResult, error) {
 	pid := r.system.Cluster.Nodes[0].PID()
 	before, beforeErr := system.UsageOf(pid)
 	result, err := r.run(ctx, o, keys.Batch)

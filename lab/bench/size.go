@@ -4,10 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // sizeUnit divides the number of keys, so that a fifth of them are whole batches.
@@ -27,7 +26,7 @@ func (r *workloadRun) size(ctx context.Context, count int) error {
 		}
 		reads := min(to, 60_000) // fills the caches of all nodes
 		readSome := func(c *clients.Client, i int) error { return keys.Replay(c, i*(to/reads)) }
-		if _, err := r.run(ctx, load.Options{Callers: 3, Count: reads}, readSome); err != nil {
+		if _, err := r.run(ctx, harness.LoadOptions{Callers: 3, Count: reads}, readSome); err != nil {
 			return 0, err
 		}
 		return r.system.Memory()
@@ -70,7 +69,7 @@ func (r *workloadRun) size(ctx context.Context, count int) error {
 // own.
 func (r *workloadRun) compact(ctx context.Context) error {
 	if r.system.Cluster != nil {
-		return load.Sleep(ctx, 5*time.Second)
+		return harness.Sleep(ctx, 5*time.Second)
 	}
 	group := clients.New(r.system.APIs, 1, 5*time.Minute)
 	defer group.Close()
@@ -84,7 +83,7 @@ func (r *workloadRun) replace(ctx context.Context, name string) error {
 		return nil
 	}
 	old := cluster.Except(cluster.Leader(ctx))[0]
-	if err := old.Stop(nodes.StopTimeout); err != nil {
+	if err := old.Stop(harness.StopTimeout); err != nil {
 		return err
 	}
 	if err := r.programs.Disks.Unmount(old.Data); err != nil { // the new node gets this disk, formatted in advance

@@ -19,9 +19,9 @@ import (
 
 	"github.com/google/pprof/profile"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 const busiestStageName = "Busiest serial stage of the leader, CPU time per pair"
@@ -49,11 +49,11 @@ func (r *workloadRun) stages(ctx context.Context) error {
 	duration := r.profileDuration()
 	profiling.Go(func() { cpu, cpuErr = download(ctx, fmt.Sprintf("%sprofile?seconds=%.0f", url, duration.Seconds())) })
 	profiling.Go(func() {
-		load.Sleep(ctx, duration/2)
+		harness.Sleep(ctx, duration/2)
 		busy, busyErr = download(ctx, url+"goroutine")
 	})
 	keys := r.expiring(clients.NewKeys(responseBytes), duration)
-	result, err := r.run(ctx, load.Options{Callers: batchCallers, Duration: duration}, keys.Batch)
+	result, err := r.run(ctx, harness.LoadOptions{Callers: batchCallers, Duration: duration}, keys.Batch)
 	profiling.Wait()
 	if err := cmp.Or(err, cpuErr, busyErr); err != nil {
 		return err

@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -27,10 +27,10 @@ func pairsName(callers int) string { return fmt.Sprintf("Pairs, concurrency %d",
 
 // throughput measures how many keys per second a load handles, and the CPU time of all servers, of the busiest one,
 // and of the callers.
-func (r *workloadRun) throughput(name string, keysPerOperation int, run func() (load.Result, error)) (load.Result, error) {
+func (r *workloadRun) throughput(name string, keysPerOperation int, run func() (harness.LoadResult, error)) (harness.LoadResult, error) {
 	before, err := r.system.CPU()
 	if err != nil {
-		return load.Result{}, err
+		return harness.LoadResult{}, err
 	}
 	ownBefore := ownCPU()
 	result, err := run()
@@ -59,15 +59,15 @@ func ownCPU() time.Duration {
 }
 
 // addPairs reports the latency of a measurement of single pairs, and its expiry.
-func (r *workloadRun) addPairs(name string, result load.Result, keys clients.Keys) {
+func (r *workloadRun) addPairs(name string, result harness.LoadResult, keys clients.Keys) {
 	r.addLatency(name, result.Latency, 0.5, 0.99, 0.999)
 	r.addExpired(name, float64(result.Latency.Count()), result, keys.Retention(0))
 }
 
 func (r *workloadRun) fixedRate(ctx context.Context) error {
 	keys := clients.NewKeys(responseBytes) // they stay, because those of the fill expire at this rate
-	result, work, err := r.countDiskWork(func() (load.Result, error) {
-		return r.run(ctx, load.Options{Callers: 128, Duration: r.rateDuration(), Rate: r.rate}, keys.Pair)
+	result, work, err := r.countDiskWork(func() (harness.LoadResult, error) {
+		return r.run(ctx, harness.LoadOptions{Callers: 128, Duration: r.rateDuration(), Rate: r.rate}, keys.Pair)
 	})
 	if err == nil {
 		r.addPairs(rateName(r.rate), result, keys)
@@ -83,10 +83,10 @@ func (r *workloadRun) pairs(ctx context.Context) error {
 		order = slices.Insert(slices.Delete(order, i, i+1), 0, mainCallers)
 	}
 	for _, callers := range order {
-		o := load.Options{Callers: callers, Duration: r.durationWith(callers)}
+		o := harness.LoadOptions{Callers: callers, Duration: r.durationWith(callers)}
 		keys := r.expiring(clients.NewKeys(responseBytes), o.Duration)
-		result, work, err := r.countDiskWork(func() (load.Result, error) {
-			return r.throughput(pairsName(callers), 1, func() (load.Result, error) { return r.run(ctx, o, keys.Pair) })
+		result, work, err := r.countDiskWork(func() (harness.LoadResult, error) {
+			return r.throughput(pairsName(callers), 1, func() (harness.LoadResult, error) { return r.run(ctx, o, keys.Pair) })
 		})
 		if err != nil {
 			return err
@@ -100,8 +100,8 @@ func (r *workloadRun) pairs(ctx context.Context) error {
 func (r *workloadRun) batch(ctx context.Context) error {
 	keys := r.expiring(clients.NewKeys(responseBytes), r.short)
 	name := fmt.Sprintf("Pairs in batches of %d", clients.BatchSize)
-	result, err := r.throughput(name, clients.BatchSize, func() (load.Result, error) {
-		return r.run(ctx, load.Options{Callers: batchCallers, Duration: r.short}, keys.Batch)
+	result, err := r.throughput(name, clients.BatchSize, func() (harness.LoadResult, error) {
+		return r.run(ctx, harness.LoadOptions{Callers: batchCallers, Duration: r.short}, keys.Batch)
 	})
 	if err == nil {
 		r.addExpired(name, batchedKeys(result), result, keys.Retention(0))
@@ -109,7 +109,7 @@ func (r *workloadRun) batch(ctx context.Context) error {
 	return err
 }
 
-func batchedKeys(result load.Result) float64 {
+func batchedKeys(result harness.LoadResult) float64 {
 	return clients.BatchSize * float64(result.Latency.Count())
 }
 
@@ -119,9 +119,9 @@ func (r *workloadRun) replays(ctx context.Context) error {
 		return err
 	}
 	name := fmt.Sprintf("Replays, concurrency %d", mainCallers)
-	result, err := r.throughput(name, 1, func() (load.Result, error) {
+	result, err := r.throughput(name, 1, func() (harness.LoadResult, error) {
 		replay := func(c *clients.Client, i int) error { return keys.Replay(c, i%replayedKeys) }
-		return r.run(ctx, load.Options{Callers: mainCallers, Duration: r.short}, replay)
+		return r.run(ctx, harness.LoadOptions{Callers: mainCallers, Duration: r.short}, replay)
 	})
 	if err == nil {
 		r.addLatency(name, result.Latency, 0.5)

@@ -16,14 +16,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/clients"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/chaos/nemesis"
 	"github.com/onced/onced/lab/linear"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 const (
@@ -247,7 +246,7 @@ func (c *campaign) waitSettled(ctx context.Context, prefix string) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	start, settled := time.Now(), map[onced.Key]bool{}
-	err = nodes.Poll(ctx, func() error {
+	err = harness.Poll(ctx, func() error {
 		for _, state := range []onced.State{onced.StateInProgress, onced.StateUnknown} {
 			page, err := keeper.List(ctx, onced.ListRequest{State: state, Prefix: prefix, Limit: onced.MaxListLimit})
 			if err != nil {
@@ -317,7 +316,7 @@ func (c *campaign) readAll(ctx context.Context, n *cluster.Node, h *history.Hist
 	defer keeper.Close(ctx)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	load.Run(ctx, load.Options{Callers: 16, Count: len(keys)}, func(ctx context.Context, _, i int) error {
+	harness.RunLoad(ctx, harness.LoadOptions{Callers: 16, Count: len(keys)}, func(ctx context.Context, _, i int) error {
 		r, err := readFinal(ctx, keeper, keys[i])
 		if err != nil {
 			cancel(fmt.Errorf("reading %s from %s: %w", keys[i], n.Name, err))

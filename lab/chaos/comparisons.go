@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/cluster"
-	"github.com/onced/onced/lab/load"
 )
 
 // The pause between two comparisons grows with the table, so that they leave most of the machine to the clients.
@@ -54,7 +54,7 @@ func (c *campaign) compareRegularly(ctx context.Context) []check.Violation {
 			text := fmt.Sprintf("under load, through %s at %s: %v", through.Name, time.Now().Format("15:04:05.000"), err)
 			return []check.Violation{{Check: check.Comparison, Text: text}}
 		}
-		load.Sleep(ctx, comparePause+time.Duration(result.Compared)*comparePausePerKey)
+		harness.Sleep(ctx, comparePause+time.Duration(result.Compared)*comparePausePerKey)
 	}
 	return nil
 }

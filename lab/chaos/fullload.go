@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 // fullLoadCallers is enough to keep a small machine busy while some calls wait for the disk.
@@ -54,12 +54,12 @@ func (c *campaign) fullLoad(ctx context.Context) (err error) {
 	watch, endWatch := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() { h.WatchStalls(watch) })
-	bench := &load.Bench{
-		Keeper: keeper, Nodes: len(c.cluster.Nodes()), Tenant: "default", Mode: load.Pairs, Duration: c.Duration,
+	bench := &harness.Bench{
+		Keeper: keeper, Nodes: len(c.cluster.Nodes()), Tenant: "default", Mode: harness.Pairs, Duration: c.Duration,
 		Callers: fullLoadCallers, BodyBytes: 300, Retention: 5 * time.Minute,
 	}
 	before, beforeErr := readCPUTime()
-	result, runErr := bench.Run(ctx, progress.New(os.Stderr))
+	result, runErr := bench.Run(ctx, terminal.NewBar(os.Stderr))
 	after, afterErr := readCPUTime()
 	endWatch()
 	watching.Wait()

@@ -8,10 +8,10 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/clients"
 	"github.com/onced/onced/lab/chaos/internal/billing"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // checkBills does an operator's work, lets the clients finish their bills, and checks them.
@@ -42,7 +42,7 @@ func (c *campaign) resolveBills(ctx context.Context, users *clients.Clients) err
 		})
 		return page.Records, err
 	}
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		running, err := list(onced.StateInProgress)
 		if err != nil {
 			return err

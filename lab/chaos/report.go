@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/history"
 )
@@ -60,7 +60,7 @@ type checked struct {
 	Leases         int `json:"leases"`
 }
 
-func thousands(n int) string { return progress.Thousands(n) }
+func thousands(n int) string { return terminal.Thousands(n) }
 
 // add adds a round.
 func (r *report) add(h *history.History, elapsed time.Duration, found []check.Violation) {

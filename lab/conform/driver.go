@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // job is a line that a driver reads.
@@ -43,7 +43,7 @@ func (o outcome) isFinal() bool { return o.Retry != "same_key" && (o.Code != "" 
 
 // driver is a process of the command under test.
 type driver struct {
-	nodes.Process
+	harness.Process
 	in, out *os.File
 	lines   *bufio.Reader // reads out
 	logged  int           // bytes of stderr that belong to earlier jobs
@@ -91,7 +91,7 @@ func (p *pool) take() (d *driver, err error) {
 	default:
 	}
 	log := filepath.Join(p.lab.dir, fmt.Sprintf("driver%d.log", p.lab.serial.Add(1)))
-	d = &driver{Process: nodes.Process{Args: p.lab.command, Env: p.env, Log: log}}
+	d = &driver{Process: harness.Process{Args: p.lab.command, Env: p.env, Log: log}}
 	if d.Stdin, d.in, err = os.Pipe(); err != nil {
 		return nil, err
 	}

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -38,7 +38,7 @@ type lab struct {
 
 // site is a cluster, and the drivers that call it through proxies.
 type site struct {
-	*nodes.Cluster
+	*harness.Cluster
 	drivers *pool
 }
 
@@ -62,8 +62,8 @@ func (l *lab) start(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		s.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: count, Configure: func(n *nodes.Node) {
-			n.Token, n.Settings = token, nodes.Settings{"no_auth": false, "tokens_file": tokensFile}
+		s.Cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: dir, Count: count, Configure: func(n *harness.Node) {
+			n.Token, n.Settings = token, harness.Settings{"no_auth": false, "tokens_file": tokensFile}
 			l.cleanups = append(l.cleanups, n.Kill)
 		}})
 		if err != nil {
@@ -79,7 +79,7 @@ func (l *lab) start(ctx context.Context) error {
 		{binary, "backup", backup},
 		{binary, "restore", "--data-dir", l.restored.Nodes[0].Data, "--node-id", "n1", backup},
 	} {
-		p := nodes.Process{Args: args, Env: l.main.drivers.env, Log: backup + ".log"}
+		p := harness.Process{Args: args, Env: l.main.drivers.env, Log: backup + ".log"}
 		if err := p.Start(); err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (l *lab) open(ctx context.Context, s *site, drivers int) error {
 		return err
 	}
 	var id string
-	err := nodes.Poll(ctx, func() error {
+	err := harness.Poll(ctx, func() error {
 		status, err := s.Nodes[0].Status(ctx)
 		id = status.ClusterID
 		return err

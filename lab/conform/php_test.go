@@ -12,7 +12,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -23,7 +23,7 @@ func startPHPNode(t *testing.T) phpNode {
 	t.Helper()
 	binary, err := testenv.Binary(t.TempDir())
 	must(t, err)
-	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: t.TempDir(), Count: 1})
+	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: t.TempDir(), Count: 1})
 	must(t, err)
 	node := cluster.Nodes[0]
 	node.Settings["max_response_bytes"] = "64KiB"

@@ -15,8 +15,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/wire"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // call is a request of the client to a node or to the provider, or an outcome of the driver.
@@ -66,7 +66,7 @@ const (
 // proxy stands in front of a node. The key of a call says which trial decides its fate.
 type proxy struct {
 	lab       *lab
-	node      *nodes.Node
+	node      *harness.Node
 	clusterID string
 }
 
@@ -199,7 +199,7 @@ func problem(w http.ResponseWriter, code onced.Code, detail string) []byte {
 }
 
 // forward sends a request to a node, and copies the headers of the response to w.
-func forward(w http.ResponseWriter, r *http.Request, n *nodes.Node, body []byte) (int, []byte) {
+func forward(w http.ResponseWriter, r *http.Request, n *harness.Node, body []byte) (int, []byte) {
 	request, err := http.NewRequestWithContext(r.Context(), r.Method, "http://"+n.API+r.URL.RequestURI(), bytes.NewReader(body))
 	if err != nil {
 		return 0, nil

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -49,7 +49,7 @@ func Start(t testing.TB, configure func(dir string) []string) string {
 	if out, err := command("initdb", "-D", dir, "--no-sync", "--no-locale", "-E", "UTF8", "-A", "trust", "-U", "shop").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	must(err)
 	host, port, _ := net.SplitHostPort(addr)
 	server := command("postgres", "-D", dir, "-F", "-h", host, "-p", port, "-k", "")
@@ -68,7 +68,7 @@ func Start(t testing.TB, configure func(dir string) []string) string {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	must(nodes.Poll(ctx, func() error {
+	must(harness.Poll(ctx, func() error {
 		if out, err := command("pg_isready", "-h", host, "-p", port, "-U", "shop", "-d", "postgres").CombinedOutput(); err != nil {
 			return fmt.Errorf("PostgreSQL is not ready: %w: %s", err, out)
 		}

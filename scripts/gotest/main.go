@@ -126,7 +126,7 @@ func filter(in io.Reader, out io.Writer, dir lists, verbose bool) error {
 	}
 }
 
-// missedPrecondition matches a line of internal/verdict, which prints them only after all tests have passed.
+// missedPrecondition matches a line of lab/testenv, which prints them only after all tests have passed.
 var missedPrecondition = regexp.MustCompile(`(?m)^INCONCLUSIVE: (.*)`)
 
 // recordFailure handles a failed package. It records its inconclusive tests if they caused the failure, and otherwise

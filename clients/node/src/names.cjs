@@ -1,4 +1,4 @@
-// Names requests for reports as gateways do (internal/reportname), so that the cluster can add up their counts.
+// Names requests for reports as gateways do (internal/reports), so that the cluster can add up their counts.
 'use strict'
 
 const maxNames = 50

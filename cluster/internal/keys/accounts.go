@@ -6,7 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
 
@@ -18,14 +18,14 @@ import (
 func (k *Calls) tenantsOf(account string) (map[string]bool, error) {
 	tenants := map[string]bool{onced.TenantOf(account): true}
 	for subject, claim := range k.issuerSubjects() {
-		q := store.ListQuery{Tenant: notes.IssuerTenant, Scope: new(onced.InternalScope), Prefix: subject + "/"}
+		q := store.ListQuery{Tenant: stored.IssuerTenant, Scope: new(onced.InternalScope), Prefix: subject + "/"}
 		err := k.table.ListAll(q, func(note store.ListRow) error {
 			if note.Row.Phase != fsm.PhaseCompleted {
 				return nil
 			}
 			response, err := fsm.DecodeResponse(note.Row.Response)
 			if err == nil {
-				tenants[notes.TokenTenant(string(response.Body), claim, account)] = true
+				tenants[stored.TokenTenant(string(response.Body), claim, account)] = true
 			}
 			return err
 		})
@@ -42,8 +42,8 @@ func (k *Calls) issuerSubjects() map[string]string {
 	for _, route := range k.table.Meta().RouteList().Routes {
 		escaped, isJWT := strings.CutPrefix(route.Setting("tenant"), "jwt:")
 		if claim, err := url.PathUnescape(escaped); isJWT && err == nil {
-			claims[notes.IssuerSubject(route.Service, claim)] = claim
-			claims[notes.IssuerSubject("", claim)] = claim // The gateways in the nodes claim their routes under a default name.
+			claims[stored.IssuerSubject(route.Service, claim)] = claim
+			claims[stored.IssuerSubject("", claim)] = claim // The gateways in the nodes claim their routes under a default name.
 		}
 	}
 	return claims

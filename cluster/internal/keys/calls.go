@@ -15,8 +15,8 @@ import (
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/store"
 )
 
@@ -54,7 +54,7 @@ type Config struct {
 	Table    *store.Table
 	Watchers *watch.Watchers // of the table's rows
 	Replays  *ReplayCounter
-	Findings *findings.Board
+	Findings *logs.Findings
 	Log      *slog.Logger
 
 	Overloaded *atomic.Uint64 // counts the new keys that are refused because of an overload

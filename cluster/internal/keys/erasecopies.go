@@ -6,7 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
 
@@ -72,8 +72,8 @@ func (e *erasure) copiesOf(ids []onced.ID) error {
 			}
 		}
 	}
-	queries := []store.ListQuery{{LabelValue: notes.KeyDigest(ids[0])}}
-	for _, prefix := range notes.ReleasedPrefixes(ids[0]) {
+	queries := []store.ListQuery{{LabelValue: stored.KeyDigest(ids[0])}}
+	for _, prefix := range stored.ReleasedPrefixes(ids[0]) {
 		queries = append(queries, store.ListQuery{Prefix: prefix})
 	}
 	for _, q := range queries {
@@ -88,7 +88,7 @@ func (e *erasure) copiesOf(ids []onced.ID) error {
 // internalRecord deletes an internal record if it is the copy of a response. The others are locks and notes, which the gateways
 // need to prevent operations. row can be nil.
 func (e *erasure) internalRecord(id onced.ID, row *fsm.Row) {
-	if row != nil && row.Settled() && notes.IsResponse(id.Key) {
+	if row != nil && row.Settled() && stored.IsResponse(id.Key) {
 		e.next.AddRecord(id)
 		e.added(1, len(row.Response))
 	}
@@ -120,7 +120,7 @@ func (e *erasure) decisionPage(q store.ListQuery) (onced.ID, error) {
 // notes erases a page of the notifier's notes and undelivered events. The refused payments come first, because events are made
 // from them. They have no phase of their own, so that a cursor means the same to nodes of earlier releases.
 func (e *erasure) notes(after onced.ID) (_ onced.ID, err error) {
-	if after.Tenant != notes.NotificationTenant {
+	if after.Tenant != stored.NotificationTenant {
 		if after, err = e.refusedPayments(after); err != nil || after != (onced.ID{}) {
 			return after, err
 		}
@@ -128,7 +128,7 @@ func (e *erasure) notes(after onced.ID) (_ onced.ID, err error) {
 	if e.DryRun {
 		return onced.ID{}, nil
 	}
-	page, err := e.k.table.List(store.ListQuery{Tenant: notes.NotificationTenant, Scope: new(onced.InternalScope), After: after, Limit: erasePage})
+	page, err := e.k.table.List(store.ListQuery{Tenant: stored.NotificationTenant, Scope: new(onced.InternalScope), After: after, Limit: erasePage})
 	for _, r := range page.Rows {
 		if err == nil && r.Row.Phase == fsm.PhaseCompleted {
 			err = e.note(r.ID, r.Row)
@@ -145,7 +145,7 @@ func (e *erasure) note(id onced.ID, row *fsm.Row) error {
 	if err != nil {
 		return err
 	}
-	about, erased, ok := notes.EraseNotification(response.Body)
+	about, erased, ok := stored.EraseNotification(response.Body)
 	if !ok {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (e *erasure) note(id onced.ID, row *fsm.Row) error {
 	if err != nil {
 		return err
 	}
-	selected, err := e.selectsPayment(about.ID, notes.Labels(response.Headers), about.Order)
+	selected, err := e.selectsPayment(about.ID, stored.NoteLabels(response.Headers), about.Order)
 	if selected || record.IsErased() {
 		e.next.AddNote(id, erased)
 		e.added(1, len(erased))

@@ -19,8 +19,8 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/internal/findings"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/logs"
+	"github.com/onced/onced/internal/stored"
 )
 
 // caller turns the fuzzer's bytes into calls. It uses few keys, and mostly their current tokens, so that calls build on
@@ -73,7 +73,7 @@ func (c *caller) often() bool  { return pick(c, false, true) }
 func (c *caller) rarely() bool { return pick(c, false, false, false, false, false, false, false, true) }
 
 func (c *caller) tenant() string {
-	return pick(c, "acme", "acme", "default", notes.NotificationTenant, "onced:cookies", "onced:issuers")
+	return pick(c, "acme", "acme", "default", stored.NotificationTenant, "onced:cookies", "onced:issuers")
 }
 
 func (c *caller) scope() string {
@@ -169,7 +169,7 @@ func (c *caller) advance(d time.Duration) {
 	log := slog.New(slog.DiscardHandler)
 	*c.calls = keys.New(c.t.Context(), keys.Config{
 		Node: c.node, Table: c.node.table, Watchers: watch.New(1), Replays: keys.NewReplayCounter(0),
-		Findings: findings.New(log), Log: log, Wall: func() int64 { return c.node.now },
+		Findings: logs.NewFindings(log), Log: log, Wall: func() int64 { return c.node.now },
 		CheckResult: func(string, []byte, []byte, time.Time) error { return nil },
 	})
 	c.submit(&command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}})

@@ -7,7 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -225,7 +225,7 @@ func (c *caller) transfer(id onced.ID) {
 		r.Items, r.Routes = c.exported.Items, pick(c, c.exported.Routes, []onced.RouteState{state, state})
 	case "notification":
 		body := fmt.Appendf(nil, `{"tenant":%q,"scope":%q,"key":%q,"request":"POST /pay"}`, id.Tenant, id.Scope, id.Key)
-		note := onced.ID{Tenant: notes.NotificationTenant, Scope: onced.InternalScope, Key: id.Key}
+		note := onced.ID{Tenant: stored.NotificationTenant, Scope: onced.InternalScope, Key: id.Key}
 		r.Items = []onced.Item{{ID: note, State: onced.StateCompleted, Response: &onced.Response{Status: 200, Body: body}}}
 	case "moved":
 		item := pick(c, append([]onced.Item{c.item(id)}, c.exported.Items...)...)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -19,7 +19,7 @@ const oldGatewayMemory = 5 * time.Minute
 // oldGateways reports the gateways that claim no routes, and that run requests for which other gateways have a guard. They
 // are not refused, because they may belong to another service.
 type oldGateways struct {
-	findings *findings.Board
+	findings *logs.Findings
 
 	mu  sync.Mutex
 	end *time.Timer // nil before the first finding

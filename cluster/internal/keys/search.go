@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/plainid"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
 
@@ -13,7 +13,7 @@ func (k *Calls) Search(ctx context.Context, r onced.SearchRequest) (onced.Search
 	if err := onced.CheckSearchID(r.ID); err != nil {
 		return onced.SearchResult{}, err
 	}
-	matcher := plainid.New(r.ID)
+	matcher := stored.NewIDMatcher(r.ID)
 	list := onced.ListRequest{Tenant: r.Tenant, AllTenants: r.AllTenants, Scope: r.Scope, Limit: r.Limit, Cursor: r.Cursor}
 	page, err := k.list(ctx, list, store.ListQuery{NextKey: matcher.Next})
 	return onced.SearchResult{ListResult: page, HashedScope: matcher.HashedScope()}, err

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/watchable"
 )
 
 // benchLog is a Log that commits each entry after a fixed time.
@@ -52,7 +52,7 @@ func (n benchNetwork) Forward(ctx context.Context, _ string, frame []byte) ([]by
 
 // newBenchNode returns the leader or, if there is one already, a follower.
 func newBenchNode(leader *Proposer, commit time.Duration) *Proposer {
-	current := new(watchable.Value[Leader])
+	current := new(watch.Value[Leader])
 	current.Set(Leader{Name: "n1", Addr: "n1", Term: 1, Self: leader == nil})
 	return New(Config{Log: benchLog{commit}, Forwarder: benchNetwork{leader}, Clock: benchClock{}, Leader: current})
 }

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/watchable"
 )
 
 // Leader describes the cluster's leader, as this node knows it.
@@ -64,7 +64,7 @@ type Config struct {
 	Log       Log
 	Forwarder Forwarder
 	Clock     Clock
-	Leader    *watchable.Value[Leader]
+	Leader    *watch.Value[Leader]
 	Version   func() uint32 // returns the version of the next entry; defaults to fsm.BaseLevel
 
 	MaxEntries     int           // the number of entries in flight on the leader; defaults to 4

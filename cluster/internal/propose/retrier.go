@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/watchable"
 )
 
 // Doer proposes a command once. [Proposer] implements it.
@@ -23,7 +23,7 @@ type Doer interface {
 // RetrierConfig contains the settings and dependencies of a Retrier.
 type RetrierConfig struct {
 	Doer   Doer
-	Leader *watchable.Value[Leader]
+	Leader *watch.Value[Leader]
 
 	CancelTimeout time.Duration // for each attempt to cancel an owner; defaults to 10 s
 	MaxCancels    int           // the number of pending cancels above which reserves are refused; defaults to 10,000

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/watchable"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -151,7 +151,7 @@ func (d *fakeDoer) Do(_ context.Context, cmd *command.Command) (Result, error) {
 }
 
 func newRetrier(d Doer, adjust func(*RetrierConfig)) *Retrier {
-	cfg := RetrierConfig{Doer: d, Leader: new(watchable.Value[Leader])}
+	cfg := RetrierConfig{Doer: d, Leader: new(watch.Value[Leader])}
 	if adjust != nil {
 		adjust(&cfg)
 	}

@@ -16,10 +16,10 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/clock"
+	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/watchable"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -64,7 +64,7 @@ type node struct {
 	sim      *sim
 	id       int
 	clock    *clock.Clock
-	leader   *watchable.Value[Leader]
+	leader   *watch.Value[Leader]
 	counters *Counters
 	retrier  *Retrier
 }
@@ -85,7 +85,7 @@ func (e *pendingEntry) Wait() (*command.Results, error) {
 func newSim(t testing.TB, nodes int, adjust func(*Config)) *sim {
 	s := &sim{t: t, rng: rand.New(rand.NewPCG(1, 1)), table: fsmtest.NewTable(), leader: -1}
 	for i := range nodes {
-		n := &node{sim: s, id: i, clock: clock.New(clock.Config{}), leader: new(watchable.Value[Leader]), counters: &Counters{}}
+		n := &node{sim: s, id: i, clock: clock.New(clock.Config{}), leader: new(watch.Value[Leader]), counters: &Counters{}}
 		cfg := Config{Log: n, Forwarder: n, Clock: n.clock, Leader: n.leader, Counters: n.counters}
 		if adjust != nil {
 			adjust(&cfg)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // FreePort returns the port of a free address.
@@ -19,7 +19,7 @@ func FreePort(t *testing.T) string {
 // FreeAddr returns an address for a process.
 func FreeAddr(t *testing.T) string {
 	t.Helper()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}

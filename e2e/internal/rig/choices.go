@@ -2,10 +2,8 @@
 
 package rig
 
-import (
-	"github.com/onced/onced/internal/seeded"
-)
+import "github.com/onced/onced/lab/seeds"
 
 // Choices makes the random decisions of tests, such as which node gets a request. It is no source of unique names,
 // because every process draws the same values.
-var Choices = seeded.New(1)
+var Choices = seeds.Shared(1)

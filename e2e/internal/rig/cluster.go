@@ -13,20 +13,20 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 // Cluster is a cluster of nodes with a client. The client repeats undecided calls on the next node.
 type Cluster struct {
-	*nodes.Cluster
+	*harness.Cluster
 	onced.Keeper
 	T   *testing.T
 	Dir string
 }
 
 // NewCluster creates a cluster without starting it. configure may be nil.
-func NewCluster(t *testing.T, count int, configure func(*nodes.Node)) *Cluster {
+func NewCluster(t *testing.T, count int, configure func(*harness.Node)) *Cluster {
 	t.Helper()
 	testenv.Processes(t)
 	dir, err := os.MkdirTemp("", "onced-"+strings.ReplaceAll(t.Name(), "/", "-")+"-")
@@ -34,7 +34,7 @@ func NewCluster(t *testing.T, count int, configure func(*nodes.Node)) *Cluster {
 		t.Fatal(err)
 	}
 	c := &Cluster{T: t, Dir: dir}
-	if c.Cluster, err = nodes.New(nodes.Options{Binary: Binary, Dir: dir, Count: count, Configure: configure}); err != nil {
+	if c.Cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: Binary, Dir: dir, Count: count, Configure: configure}); err != nil {
 		t.Fatal(err)
 	}
 	c.Keeper = c.Client(c.URLs(), 0)
@@ -61,7 +61,7 @@ func NewCluster(t *testing.T, count int, configure func(*nodes.Node)) *Cluster {
 }
 
 // StartCluster starts a cluster of three nodes and waits until they are ready.
-func StartCluster(t *testing.T, configure func(*nodes.Node)) *Cluster {
+func StartCluster(t *testing.T, configure func(*harness.Node)) *Cluster {
 	t.Helper()
 	c := NewCluster(t, 3, configure)
 	c.StartNodes()
@@ -69,7 +69,7 @@ func StartCluster(t *testing.T, configure func(*nodes.Node)) *Cluster {
 }
 
 // StartNodes starts the given nodes, or all nodes if none are given, and waits until they are ready.
-func (c *Cluster) StartNodes(list ...*nodes.Node) {
+func (c *Cluster) StartNodes(list ...*harness.Node) {
 	c.T.Helper()
 	if len(list) == 0 {
 		list = c.Nodes
@@ -91,7 +91,7 @@ func (c *Cluster) Must(err error) {
 }
 
 // AwaitLeader waits for a leader that is not one of the given nodes.
-func (c *Cluster) AwaitLeader(except ...*nodes.Node) *nodes.Node {
+func (c *Cluster) AwaitLeader(except ...*harness.Node) *harness.Node {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.T.Context(), Timeout)
 	defer cancel()
@@ -114,10 +114,10 @@ func (c *Cluster) Client(urls []string, rounds int) *client.Client {
 }
 
 // Only returns a client that sends each call once, to one node.
-func (c *Cluster) Only(n *nodes.Node) onced.Keeper { return c.Client([]string{"http://" + n.API}, 1) }
+func (c *Cluster) Only(n *harness.Node) onced.Keeper { return c.Client([]string{"http://" + n.API}, 1) }
 
 // WaitBackup waits until a node reports a backup that has started after the call.
-func (c *Cluster) WaitBackup(n *nodes.Node) {
+func (c *Cluster) WaitBackup(n *harness.Node) {
 	c.T.Helper()
 	start := onced.InstantOf(time.Now())
 	Eventually(c.T, func() error {
@@ -130,7 +130,7 @@ func (c *Cluster) WaitBackup(n *nodes.Node) {
 }
 
 // ClusterIDOf returns the cluster ID that a node reports.
-func (c *Cluster) ClusterIDOf(n *nodes.Node) string {
+func (c *Cluster) ClusterIDOf(n *harness.Node) string {
 	c.T.Helper()
 	s, err := n.Status(c.T.Context())
 	c.Must(err)
@@ -143,7 +143,7 @@ func Eventually(t *testing.T, check func() error) {
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	start := time.Now()
-	if err := nodes.Poll(ctx, check); err != nil {
+	if err := harness.Poll(ctx, check); err != nil {
 		t.Fatalf("after %s: %v", time.Since(start).Round(time.Second), err)
 	}
 }

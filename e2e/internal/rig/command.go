@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -90,7 +90,7 @@ func (o Output) Want(t *testing.T, code int, texts ...string) Output {
 
 // WantExit waits until a process has ended, and verifies its exit code and the last line of its
 // log.
-func WantExit(t *testing.T, p *nodes.Process, code int, texts ...string) {
+func WantExit(t *testing.T, p *harness.Process, code int, texts ...string) {
 	t.Helper()
 	select {
 	case <-p.Done():
@@ -136,7 +136,7 @@ func ContainsAll(text string, parts ...string) error {
 }
 
 // NodesFlag returns the flag --nodes for these nodes.
-func NodesFlag(list ...*nodes.Node) string {
+func NodesFlag(list ...*harness.Node) string {
 	var urls []string
 	for _, n := range list {
 		urls = append(urls, "http://"+n.API)
@@ -182,7 +182,7 @@ func AwaitStatus(t *testing.T, wantCode int, want string, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
-	if err := nodes.Poll(ctx, func() error {
+	if err := harness.Poll(ctx, func() error {
 		if stdout, stderr, code := Invoke(t, nil, append([]string{"status"}, args...)...); code != wantCode || !strings.Contains(stdout, want) {
 			return fmt.Errorf("want the exit code %d and %q, got %d:\n%s%s", wantCode, want, code, stdout, stderr)
 		}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // Psql runs an SQL command, and returns its rows.
@@ -25,9 +25,9 @@ func Psql(url, command string) (string, error) {
 }
 
 // StartRedis starts a real Redis server. It does not wait for it.
-func StartRedis(t *testing.T, host, port string, args ...string) *nodes.Process {
+func StartRedis(t *testing.T, host, port string, args ...string) *harness.Process {
 	dir := t.TempDir()
-	p := &nodes.Process{Log: filepath.Join(dir, "log"), Args: append([]string{
+	p := &harness.Process{Log: filepath.Join(dir, "log"), Args: append([]string{
 		"redis-server", "--bind", host, "--port", port, "--dir", dir, "--save", "", "--repl-diskless-sync-delay", "0",
 	}, args...)}
 	if err := p.Start(); err != nil {

@@ -1,5 +1,5 @@
 // Package rig is the harness of the suites in e2e. It builds onced, and starts its commands, nodes, and gateways as
-// processes on loopback, with the help of lab/nodes. Its files have the build tag e2e.
+// processes on loopback, with the help of internal/harness. Its files have the build tag e2e.
 //
 // A suite's TestMain calls Main. A test then uses:
 //

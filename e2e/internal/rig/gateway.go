@@ -14,25 +14,25 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // LaunchGateway starts a gateway without a node that protects POST /{path}. It does not wait for it.
-func (c *Cluster) LaunchGateway(g *nodes.Node, u *Upstream, urls []string, flags ...string) *nodes.Node {
+func (c *Cluster) LaunchGateway(g *harness.Node, u *Upstream, urls []string, flags ...string) *harness.Node {
 	c.T.Helper()
 	if g.API == "" {
 		g.API, g.Gateway = FreeAddr(c.T), FreeAddr(c.T)
 	}
-	block := GatewaySettings(g.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+	block := GatewaySettings(g.Gateway, u.URL, harness.Settings{"match": "POST /{path}"})
 	block["account"] = "single"
 	return c.LaunchGatewayWith(g, block, urls, flags...)
 }
 
 // LaunchGatewayWith is like LaunchGateway, for any gateway block.
-func (c *Cluster) LaunchGatewayWith(g *nodes.Node, block nodes.Settings, urls []string, flags ...string) *nodes.Node {
+func (c *Cluster) LaunchGatewayWith(g *harness.Node, block harness.Settings, urls []string, flags ...string) *harness.Node {
 	c.T.Helper()
 	file := filepath.Join(c.Dir, g.Name)
-	settings, err := yaml.Marshal(nodes.Settings{"nodes": strings.Join(urls, ","), "http_addr": g.API, "gateway": block})
+	settings, err := yaml.Marshal(harness.Settings{"nodes": strings.Join(urls, ","), "http_addr": g.API, "gateway": block})
 	c.Must(err)
 	c.Must(os.WriteFile(file+".yaml", settings, 0o600))
 	g.Args, g.Log = append([]string{Binary, "gateway", "--config", file + ".yaml"}, flags...), file+".log"
@@ -46,38 +46,38 @@ func (c *Cluster) LaunchGatewayWith(g *nodes.Node, block nodes.Settings, urls []
 }
 
 // GatewaySettings returns a gateway block that takes accounts from X-Account.
-func GatewaySettings(addr, upstream string, routes ...nodes.Settings) nodes.Settings {
-	return nodes.Settings{"addr": addr, "upstream": upstream, "account": "header:X-Account", "routes": routes}
+func GatewaySettings(addr, upstream string, routes ...harness.Settings) harness.Settings {
+	return harness.Settings{"addr": addr, "upstream": upstream, "account": "header:X-Account", "routes": routes}
 }
 
 // StartGateway starts a gateway without a node and waits until it is ready.
-func (c *Cluster) StartGateway(upstream string, routes ...nodes.Settings) *nodes.Node {
+func (c *Cluster) StartGateway(upstream string, routes ...harness.Settings) *harness.Node {
 	c.T.Helper()
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	c.Must(err)
-	api, err := nodes.FreeAddr()
+	api, err := harness.FreeAddr()
 	c.Must(err)
 	file := filepath.Join(c.Dir, "gateway-"+addr)
-	settings, err := yaml.Marshal(nodes.Settings{"nodes": strings.Join(c.URLs(), ","), "http_addr": api,
+	settings, err := yaml.Marshal(harness.Settings{"nodes": strings.Join(c.URLs(), ","), "http_addr": api,
 		"gateway": GatewaySettings(addr, upstream, routes...)})
 	c.Must(err)
 	c.Must(os.WriteFile(file+".yaml", settings, 0o600))
-	g := &nodes.Node{Name: "gateway", API: api, Gateway: addr,
-		Process: nodes.Process{Args: []string{Binary, "gateway", "--config", file + ".yaml"}, Log: file + ".log"}}
+	g := &harness.Node{Name: "gateway", API: api, Gateway: addr,
+		Process: harness.Process{Args: []string{Binary, "gateway", "--config", file + ".yaml"}, Log: file + ".log"}}
 	c.T.Cleanup(g.Kill)
 	c.RestartGateway(g)
 	return g
 }
 
 // RestartGateway starts a gateway that has ended, and waits until it is ready.
-func (c *Cluster) RestartGateway(g *nodes.Node) {
+func (c *Cluster) RestartGateway(g *harness.Node) {
 	c.T.Helper()
 	c.Must(g.Process.Start())
 	Eventually(c.T, func() error { return g.Get(c.T.Context(), "/readyz", nil) })
 }
 
 // ChargeTen sends the same ten payments until each is accepted. The service must have run each of them once.
-func ChargeTen(t *testing.T, u *Upstream, g *nodes.Node) {
+func ChargeTen(t *testing.T, u *Upstream, g *harness.Node) {
 	t.Helper()
 	twice := 0
 	for i := range 10 {
@@ -98,7 +98,7 @@ func ChargeTen(t *testing.T, u *Upstream, g *nodes.Node) {
 }
 
 // AwaitCounts waits until a process exports these metrics.
-func AwaitCounts(t *testing.T, n *nodes.Node, want map[string]float64) {
+func AwaitCounts(t *testing.T, n *harness.Node, want map[string]float64) {
 	t.Helper()
 	Eventually(t, func() error {
 		m, err := n.Metrics(t.Context())

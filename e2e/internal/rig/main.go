@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/internal/verdict"
 	"github.com/onced/onced/lab/faults"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -57,7 +56,7 @@ func buildAndRun(m *testing.M, build func(dir string) (string, error)) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	verdict.Run(m, func() { os.RemoveAll(dir) })
+	testenv.RunWithVerdict(m, func() { os.RemoveAll(dir) })
 }
 
 func buildWithFaults(dir string, flags ...string) (path string, err error) {

@@ -13,13 +13,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 // Process is a running onced serve or onced gateway.
 type Process struct {
-	*nodes.Process
+	*harness.Process
 	API     string // base URLs from the log
 	Gateway string
 }
@@ -28,7 +28,7 @@ type Process struct {
 func LaunchProcess(t *testing.T, env []string, args ...string) *Process {
 	t.Helper()
 	testenv.Processes(t)
-	r := &Process{Process: &nodes.Process{
+	r := &Process{Process: &harness.Process{
 		Args: append([]string{Binary}, args...),
 		Env:  env,
 		Log:  filepath.Join(t.TempDir(), "onced.log"),
@@ -76,7 +76,7 @@ func (r *Process) waitLines(t *testing.T, n int, texts []string) (found []string
 		}
 		err := fmt.Errorf("got %d lines with %q, want %d:\n%s", len(found), texts, n, r.Output())
 		if hasEnded {
-			return nodes.Permanent(fmt.Errorf("the process has ended: %w", err))
+			return harness.Permanent(fmt.Errorf("the process has ended: %w", err))
 		}
 		return err
 	})

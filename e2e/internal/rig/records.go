@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // ID returns the ID of a key without a scope.
@@ -52,7 +52,7 @@ type Written struct {
 type Writer struct {
 	c      *Cluster
 	Cancel context.CancelFunc
-	Done   chan load.Result
+	Done   chan harness.LoadResult
 
 	mu      sync.Mutex
 	records []Written
@@ -61,9 +61,9 @@ type Writer struct {
 // Write starts a writer with 16 callers. Its calls go to all nodes.
 func (c *Cluster) Write(prefix string) *Writer {
 	ctx, cancel := context.WithCancel(c.T.Context())
-	w := &Writer{c: c, Cancel: cancel, Done: make(chan load.Result, 1)}
+	w := &Writer{c: c, Cancel: cancel, Done: make(chan harness.LoadResult, 1)}
 	go func() {
-		w.Done <- load.Run(ctx, load.Options{Callers: 16, Duration: time.Hour}, func(_ context.Context, _, i int) error {
+		w.Done <- harness.RunLoad(ctx, harness.LoadOptions{Callers: 16, Duration: time.Hour}, func(_ context.Context, _, i int) error {
 			return w.pair(fmt.Sprintf("%s-%d", prefix, i), i)
 		})
 	}()
@@ -106,7 +106,7 @@ func (w *Writer) Acknowledged() []Written {
 }
 
 // Stop ends the writer. It fails the test if a call failed.
-func (w *Writer) Stop() load.Result {
+func (w *Writer) Stop() harness.LoadResult {
 	w.c.T.Helper()
 	w.Cancel()
 	r := <-w.Done
@@ -133,7 +133,7 @@ func (c *Cluster) Verify(records []Written) {
 	}
 	for _, n := range c.Nodes {
 		k := c.Only(n)
-		r := load.Run(ctx, load.Options{Callers: 8, Count: len(records)}, func(ctx context.Context, _, i int) error {
+		r := harness.RunLoad(ctx, harness.LoadOptions{Callers: 8, Count: len(records)}, func(ctx context.Context, _, i int) error {
 			want := records[i]
 			got, err := k.Get(ctx, onced.GetRequest{ID: ID(want.Key), Stale: true})
 			switch {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // Reply is the response to a request to a gateway, or an error.
@@ -81,7 +81,7 @@ func Retry(ctx context.Context, send func() Reply) (Reply, error) {
 		if json.Unmarshal([]byte(r.Body), &advice); advice.Retry != "same_key" && (advice.Retry != "" || r.Status < 500) {
 			return r, errors.New(r.String())
 		}
-		if err := load.Sleep(ctx, time.Duration(advice.After)*time.Second); err != nil {
+		if err := harness.Sleep(ctx, time.Duration(advice.After)*time.Second); err != nil {
 			return r, err
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // SecuredCluster requires tokens. Its tokens file has only root.
@@ -34,7 +34,7 @@ func (c SecuredCluster) Create(name string, flags ...string) (token string) {
 }
 
 // Open sends a GET request with a token.
-func (c SecuredCluster) Open(n *nodes.Node, token, path string) *http.Response {
+func (c SecuredCluster) Open(n *harness.Node, token, path string) *http.Response {
 	c.T.Helper()
 	r, err := http.NewRequestWithContext(c.T.Context(), http.MethodGet, "http://"+n.API+path, nil)
 	c.Must(err)
@@ -46,7 +46,7 @@ func (c SecuredCluster) Open(n *nodes.Node, token, path string) *http.Response {
 }
 
 // WantStatus checks the status with which a node responds to a token.
-func (c SecuredCluster) WantStatus(n *nodes.Node, token string, want int) {
+func (c SecuredCluster) WantStatus(n *harness.Node, token string, want int) {
 	c.T.Helper()
 	if got := c.Open(n, token, "/v1/whoami").StatusCode; got != want {
 		c.T.Errorf("%s responds with %d, want %d", n.Name, got, want)
@@ -54,7 +54,7 @@ func (c SecuredCluster) WantStatus(n *nodes.Node, token string, want int) {
 }
 
 // RedisSession returns a function that sends a command on one connection, and checks the beginning of its reply.
-func (c SecuredCluster) RedisSession(n *nodes.Node, token string) func(command, want string) {
+func (c SecuredCluster) RedisSession(n *harness.Node, token string) func(command, want string) {
 	conn, err := net.Dial("tcp", n.Redis)
 	c.Must(err)
 	c.T.Cleanup(func() { conn.Close() })

@@ -13,8 +13,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Source is the part of an endpoint's response that names the account: a header, or a JSON field.
@@ -71,7 +71,7 @@ func (s *Source) account(h http.Header, body []byte) (name string, err error) {
 	switch {
 	case err != nil:
 		return "", err
-	case strings.TrimSpace(name) == "" || derived.IsPlaceholder(name): // All callers without an account would share it.
+	case strings.TrimSpace(name) == "" || stored.IsPlaceholder(name): // All callers without an account would share it.
 		return "", fmt.Errorf("the account in %s is empty, or a placeholder such as undefined", s)
 	case len(name) > onced.MaxAccount:
 		return "", fmt.Errorf("the account in %s has %d bytes: expected at most %d", s, len(name), onced.MaxAccount)

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/disk"
 )
 
 // Dir is a Store in a directory, which several gateways can share. It has a folder for each hour, and a
@@ -27,7 +27,7 @@ const (
 // the directory can be used.
 func OpenDir(path string) (*Dir, error) {
 	d := &Dir{path: path}
-	if err := durable.MkdirAll(filepath.Join(path, tmpFolder)); err != nil {
+	if err := disk.MkdirAll(filepath.Join(path, tmpFolder)); err != nil {
 		return nil, fmt.Errorf("creating the blob directory: %w", err)
 	}
 	w, err := d.create("")
@@ -129,7 +129,7 @@ func (w *dirWriter) Abort() {
 }
 
 func syncFolder(path string) error {
-	if err := durable.SyncDir(path); err != nil {
+	if err := disk.SyncDir(path); err != nil {
 		return fmt.Errorf("syncing a folder for blobs: %w", err)
 	}
 	return nil

@@ -20,11 +20,11 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
-// A note is an internal record of notes.IssuerTenant. Its key is SUBJECT/NAME/HOUR, where HOUR is when it expires. A later note with
+// A note is an internal record of stored.IssuerTenant. Its key is SUBJECT/NAME/HOUR, where HOUR is when it expires. A later note with
 // the same name extends it. These texts are stored.
 const others = "others" // the name of the note that the issuers beyond maxNamed share
 
@@ -58,7 +58,7 @@ type entry struct {
 
 // New returns the registry of a service whose accounts come from a claim.
 func New(service, claim string) *Registry {
-	r := &Registry{subject: notes.IssuerSubject(service, claim), turn: make(chan struct{}, 1)}
+	r := &Registry{subject: stored.IssuerSubject(service, claim), turn: make(chan struct{}, 1)}
 	r.view.Store(&view{})
 	return r
 }
@@ -89,7 +89,7 @@ func (r *Registry) Record(ctx context.Context, k onced.Keeper, u Use) (time.Time
 		return time.Time{}, err
 	}
 	own, named := v.named[u.Issuer]
-	name, body := notes.Digest(u.Issuer), u.Issuer
+	name, body := stored.NoteDigest(u.Issuer), u.Issuer
 	if named = named || len(v.named) < maxNamed; !named {
 		own, name, body = v.rest, others, ""
 		if err := writeNote(ctx, k, r.subjectOf(u), u.ID.Tenant, "", u.needs()); err != nil {
@@ -143,7 +143,7 @@ func (r *Registry) Others(ctx context.Context, k onced.Keeper, u Use) (issuers, 
 
 // subjectOf returns the subject of the notes about one key, whose names are tenants.
 func (r *Registry) subjectOf(u Use) string {
-	return notes.Digest(r.subject, u.Account, u.ID.Scope, string(u.ID.Key))
+	return stored.NoteDigest(r.subject, u.Account, u.ID.Scope, string(u.ID.Key))
 }
 
 // load returns a view that was read after a time.
@@ -193,7 +193,7 @@ func (e entry) extendedBy(note onced.Record) entry {
 // issuerOf returns the issuer in a note. A list of records does not contain their bodies.
 func (v *view) issuerOf(ctx context.Context, k onced.Keeper, name string, note onced.Record) (string, error) {
 	for issuer := range v.named {
-		if notes.Digest(issuer) == name {
+		if stored.NoteDigest(issuer) == name {
 			return issuer, nil
 		}
 	}
@@ -210,14 +210,14 @@ func (v *view) issuerOf(ctx context.Context, k onced.Keeper, name string, note o
 // writeNote is safe to repeat, also on other gateways.
 func writeNote(ctx context.Context, k onced.Keeper, subject, name, body string, retention time.Duration) error {
 	key := fmt.Sprintf("%s/%s/%d", subject, name, time.Now().Add(retention).Unix()/3600)
-	id := onced.ID{Tenant: notes.IssuerTenant, Scope: protect.InternalScope, Key: onced.Key(key)}
+	id := onced.ID{Tenant: stored.IssuerTenant, Scope: protect.InternalScope, Key: onced.Key(key)}
 	return protect.StoreInternal(ctx, k, id, retention, &onced.Response{Status: http.StatusOK, Body: []byte(body)})
 }
 
 // readNotes returns the notes about a subject by name. Of several with one name, it returns the one that expires last.
 func readNotes(ctx context.Context, k onced.Keeper, subject string) (map[string]onced.Record, error) {
 	found := map[string]onced.Record{}
-	request := onced.ListRequest{Tenant: notes.IssuerTenant, Scope: new(protect.InternalScope), Prefix: subject + "/", Limit: onced.MaxListLimit}
+	request := onced.ListRequest{Tenant: stored.IssuerTenant, Scope: new(protect.InternalScope), Prefix: subject + "/", Limit: onced.MaxListLimit}
 	for {
 		page, err := k.List(ctx, request)
 		if err != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -68,7 +68,7 @@ func TestNotesOutliveTheirKeysAndThenExpire(t *testing.T) {
 				time.Sleep(time.Hour)
 				places(t, r, k, "old")
 			}
-			if page, _ := k.List(t.Context(), onced.ListRequest{Tenant: notes.IssuerTenant}); len(page.Records) > 3 {
+			if page, _ := k.List(t.Context(), onced.ListRequest{Tenant: stored.IssuerTenant}); len(page.Records) > 3 {
 				t.Errorf("after %d days, an issuer has %d notes", days, len(page.Records))
 			}
 			time.Sleep(lifetime)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 const (
@@ -81,7 +81,7 @@ func readResponse(_ context.Context, resp *http.Response) (keys []jose.JSONWebKe
 		err = fmt.Errorf("the response is larger than the limit of %d bytes", maxResponse)
 	}
 	if err == nil {
-		body, err = textfile.Decode(body)
+		body, err = usertext.Decode(body)
 	}
 	if err == nil {
 		keys, err = parse(body)

@@ -18,7 +18,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 var (
@@ -28,7 +28,7 @@ var (
 
 // ReadFile returns the keys in a file. It fails if one of them is invalid or private.
 func ReadFile(path string) ([]jose.JSONWebKey, error) {
-	text, err := textfile.Read(path)
+	text, err := usertext.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func ReadFile(path string) ([]jose.JSONWebKey, error) {
 // invalid, it returns both the valid keys and an error.
 func parse(text []byte) (keys []jose.JSONWebKey, err error) {
 	if !json.Valid(text) {
-		text = []byte(strings.Join(textfile.Lines(text), "\n"))
+		text = []byte(strings.Join(usertext.Lines(text), "\n"))
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		keys, err = parseJSON(text)

@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file checks a lookup that has found an operation. It repeats the lookup for a decoy, which is a key that nobody
@@ -39,7 +39,7 @@ func (q *Query) checkFound(ctx context.Context, rec onced.Record) error {
 
 // decoys is decoyKeys for the operation's key. If the lookup names the parts of a derived key, each of them gets a decoy.
 func (q *Query) decoys() (decoy, short onced.Key) {
-	texts, ok := derived.Texts(q.ID.Key)
+	texts, ok := stored.DerivedTexts(q.ID.Key)
 	if !ok || !q.Match.Policy.LooksUpParts() {
 		return decoyKeys(q.ID.Key)
 	}
@@ -49,9 +49,9 @@ func (q *Query) decoys() (decoy, short onced.Key) {
 		long, sameLength = append(long, string(decoy)), append(sameLength, string(cmp.Or(short, decoy)))
 	}
 	if slices.Equal(long, sameLength) {
-		return derived.Key(long...), ""
+		return stored.DerivedKey(long...), ""
 	}
-	return derived.Key(long...), derived.Key(sameLength...)
+	return stored.DerivedKey(long...), stored.DerivedKey(sameLength...)
 }
 
 // missesKey repeats the lookup for another key, and returns an error unless the service does not find it. The status is

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Lookups use two internal records, which never determine whether an operation runs:
@@ -24,7 +24,7 @@ type lookupLock struct {
 
 // lockLookup waits for the lock. If this gateway crashes, the lock expires once the lookup must have ended.
 func (s Settler) lockLookup(ctx context.Context, q *Query, wait time.Duration) (lookupLock, error) {
-	id, lease := notes.ID("lookup", q.ID), q.timeout()+lookupLockSlack
+	id, lease := stored.NoteID("lookup", q.ID), q.timeout()+lookupLockSlack
 	granted, err := s.Internal.Reserve(ctx, onced.ReserveRequest{
 		ID: id, Lease: lease, Retention: onced.MinRetention, OnLapse: onced.Retry, Wait: wait,
 	})
@@ -47,7 +47,7 @@ func (s Settler) unlockLookup(ctx context.Context, q *Query, l lookupLock) {
 // nextTurn returns when a gateway without the client's request may start the next lookup. The time is in the past if
 // there was no recent one. Without this pause, all gateways would look up an operation whose own gateway has failed.
 func (s Settler) nextTurn(ctx context.Context, q *Query) time.Time {
-	rec, err := s.Internal.Get(ctx, onced.GetRequest{ID: notes.ID("recent", q.ID), Stale: true})
+	rec, err := s.Internal.Get(ctx, onced.GetRequest{ID: stored.NoteID("recent", q.ID), Stale: true})
 	if err != nil {
 		return time.Time{}
 	}
@@ -57,7 +57,7 @@ func (s Settler) nextTurn(ctx context.Context, q *Query) time.Time {
 // setNextTurn makes all gateways without the client's request wait before the next lookup.
 func (s Settler) setNextTurn(ctx context.Context, q *Query, pause time.Duration) {
 	pause = max(pause, onced.MinRetention)
-	turn := onced.ReserveRequest{ID: notes.ID("recent", q.ID), Lease: pause, Retention: pause, OnLapse: onced.Retry}
+	turn := onced.ReserveRequest{ID: stored.NoteID("recent", q.ID), Lease: pause, Retention: pause, OnLapse: onced.Retry}
 	if _, err := s.Internal.Reserve(ctx, turn); err != nil {
 		q.Log.Debug("gateway: other gateways may repeat a lookup", "error", err)
 	}

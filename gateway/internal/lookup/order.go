@@ -17,7 +17,6 @@ import (
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/timelimit"
 )
 
 // maxOrderBody limits the response about an order, before and after it is decoded.
@@ -58,7 +57,7 @@ func NewOrder(c *upstream.Client, s *routes.Settings, p *routes.Policy, in *http
 
 // Ask sends the lookup within the time of a question, and adds the answer to the next reserve of op.
 func (o *Order) Ask(ctx context.Context, op *protect.Operation, q onced.Question) *Answer {
-	answer, err := timelimit.Call(context.WithoutCancel(ctx), q.Within, o.Send)
+	answer, err := protect.CallWithin(context.WithoutCancel(ctx), q.Within, o.Send)
 	if err != nil {
 		op.Log.Error("the lookup of an order failed, which counts as pending", "route", o.policy.Match, "error", err, "limit", q.Within)
 		answer.Status = onced.OrderUnknown

@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
-	"github.com/onced/onced/internal/pace"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -237,7 +237,7 @@ func (r *Resolver) searchRegularly(ctx context.Context) {
 // search schedules lookups for the operations of other gateways, which may have failed. It suggests a pause before the
 // next search. The pause grows with the duration of the search, to spare the cluster.
 func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
-	pacer := pace.Start()
+	pacer := intake.StartScan()
 	list := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
 	for more := true; more; more = list.Cursor != "" {
 		if list.Cursor != "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // Keys is a set of new keys, which are random UUIDs, and of their responses.
@@ -17,21 +17,21 @@ type Keys struct {
 	Retention func(i int) time.Duration // of key i
 	Tombstone time.Duration             // only onced has tombstones
 
-	data          load.Data
-	body, escaped *load.Pattern
+	data          harness.Data
+	body, escaped *harness.Pattern
 	headers       string // the field of a response in JSON, with its comma; "" = none
 }
 
 // NewKeys returns keys with the default retention whose responses are charges of the given size.
 func NewKeys(bytes int) Keys {
-	return newKeys(load.Charge(bytes), `"headers":[["Content-Type","application/json"]],`)
+	return newKeys(harness.ChargeResponse(bytes), `"headers":[["Content-Type","application/json"]],`)
 }
 
 // NewNoiseKeys is like NewKeys, but the responses are random characters and have no headers.
-func NewNoiseKeys(bytes int) Keys { return newKeys(load.Noise(bytes), "") }
+func NewNoiseKeys(bytes int) Keys { return newKeys(harness.Noise(bytes), "") }
 
-func newKeys(body *load.Pattern, headers string) Keys {
-	return Keys{data: load.NewData(), body: body, escaped: body.Escaped(), headers: headers}.Keep(onced.DefaultRetention)
+func newKeys(body *harness.Pattern, headers string) Keys {
+	return Keys{data: harness.NewData(), body: body, escaped: body.Escaped(), headers: headers}.Keep(onced.DefaultRetention)
 }
 
 // Keep returns the same keys with another retention.
@@ -41,7 +41,7 @@ func (k Keys) Keep(retention time.Duration) Keys {
 }
 
 // From returns the same kind of keys, but those of data.
-func (k Keys) From(data load.Data) Keys {
+func (k Keys) From(data harness.Data) Keys {
 	k.data = data
 	return k
 }
@@ -51,8 +51,8 @@ func (k Keys) Key(i int) string { return k.data.Key(i) }
 
 // appendReserve appends the fields of a reserve, without braces. Its owner allows it to be repeated.
 func (k Keys) appendReserve(b []byte, i int, ownerPrefix string) []byte {
-	b = k.data.Append(append(b, `"fingerprint":"`...), load.Fingerprint, i)
-	b = k.data.Append(append(append(b, `","owner":"`...), ownerPrefix...), load.Owner, i)
+	b = k.data.Append(append(b, `"fingerprint":"`...), harness.Fingerprint, i)
+	b = k.data.Append(append(append(b, `","owner":"`...), ownerPrefix...), harness.Owner, i)
 	if k.Tombstone > 0 {
 		b = append(strconv.AppendInt(append(b, `","tombstone":"`...), k.Tombstone.Milliseconds(), 10), "ms"...)
 	}
@@ -62,7 +62,7 @@ func (k Keys) appendReserve(b []byte, i int, ownerPrefix string) []byte {
 // appendNew is like appendReserve, for a key that c does not expect to be replayed.
 func (k Keys) appendNew(c *Client, b []byte, i int) []byte {
 	if c.Guarded {
-		b = k.data.Append(append(b, `"once_per":{"label":"order","name":"POST /orders/{}/pay"},"labels":{"order":"`...), load.Order, i)
+		b = k.data.Append(append(b, `"once_per":{"label":"order","name":"POST /orders/{}/pay"},"labels":{"order":"`...), harness.OrderBody, i)
 		b = append(b, `"},`...)
 	}
 	return k.appendReserve(b, i, "")

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/frontend"
-	"github.com/onced/onced/lab/load"
 )
 
 // KeeperPair is like Pair, but calls onced through its Go client.
@@ -36,4 +36,4 @@ func (k Keys) StorePair(ctx context.Context, store frontend.Store, i int) error 
 	return store.Complete(ctx, key, r.Token, k.data.Append([]byte("201\nContent-Type: application/json\n\n"), k.body, i))
 }
 
-func (k Keys) fingerprint(i int) string { return string(k.data.Append(nil, load.Fingerprint, i)) }
+func (k Keys) fingerprint(i int) string { return string(k.data.Append(nil, harness.Fingerprint, i)) }

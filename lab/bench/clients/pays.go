@@ -6,7 +6,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // askAboutOrder takes the order of key i, and returns the fields of the reserve that answers "unpaid". The lookup takes no time.
@@ -27,5 +27,5 @@ func (k Keys) askAboutOrder(c *Client, key string, i int) ([]byte, error) {
 // appendPays is like appendReserve. Its last field is pays, without the closing brace.
 func (k Keys) appendPays(b []byte, i int, ownerPrefix string) []byte {
 	b = append(k.appendReserve(b, i, ownerPrefix), `,"timeout":"30s","pays":{"proof":true,"order":"`...)
-	return append(k.data.Append(b, load.Order, i), '"')
+	return append(k.data.Append(b, harness.OrderBody, i), '"')
 }

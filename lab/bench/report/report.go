@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // Metric is something that the benchmark measures.
@@ -180,7 +180,7 @@ func (row *Row) ratio(other string) string {
 func Number(v float64) string {
 	switch {
 	case v >= 1000:
-		return progress.Thousands(int(v + 0.5))
+		return terminal.Thousands(int(v + 0.5))
 	case v >= 100 || v == float64(int(v)):
 		return fmt.Sprintf("%.0f", v)
 	case v >= 10:

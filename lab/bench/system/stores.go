@@ -11,18 +11,18 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // startFrontend starts a frontend. The program opens the store that target describes.
 func startFrontend(o Options, program, kind, target string) (*System, error) {
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		return nil, err
 	}
 	url := "http://" + addr
 	s := &System{APIs: []string{url}, Gateways: []string{url}, charges: url}
-	s.frontend = &nodes.Process{
+	s.frontend = &harness.Process{
 		Args: []string{program, "frontend", kind, addr, o.Charge.String(), target}, Log: filepath.Join(o.Dir, "frontend.log"),
 	}
 	return s, s.frontend.Start()
@@ -46,14 +46,14 @@ func (o Options) makeDataDir(dir string) error {
 
 // startStore starts a process that stores data in an existing directory.
 func (s *System) startStore(o Options, name, dir string, command ...string) error {
-	p := &nodes.Process{Args: command, Env: o.env(), Log: filepath.Join(o.Dir, name+".log")}
+	p := &harness.Process{Args: command, Env: o.env(), Log: filepath.Join(o.Dir, name+".log")}
 	s.stores, s.Data = append(s.stores, p), append(s.Data, dir)
 	return p.Start()
 }
 
 func freeAddrs(n int) (addrs []string, err error) {
 	for range n {
-		addr, err := nodes.FreeAddr()
+		addr, err := harness.FreeAddr()
 		if err != nil {
 			return nil, err
 		}
@@ -155,7 +155,7 @@ func startPostgres(ctx context.Context, o Options) (*System, error) {
 	if err != nil {
 		return nil, err
 	}
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		return nil, err
 	}

@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/disks"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // Baseline is the name of another build of onced.
@@ -69,7 +69,7 @@ type Options struct {
 }
 
 // configure sets what all nodes of onced share.
-func (s *System) configure(o Options, n *nodes.Node) {
+func (s *System) configure(o Options, n *harness.Node) {
 	n.Env = o.env()
 	if o.keyFile != "" {
 		n.Settings["encryption_key_file"] = o.keyFile
@@ -88,18 +88,18 @@ func (o Options) env() []string {
 // System is a running system. The systems other than onced are stores behind a frontend (package
 // frontend), which accepts the same HTTP calls as onced.
 type System struct {
-	APIs     []string       // base URLs that accept reserve, complete, and batch calls
-	Gateways []string       // base URLs that accept charges
-	Redis    []string       // addresses that speak the Redis protocol; only for onced and Redis
-	Data     []string       // data directory of each copy; empty for the memory system
-	Cluster  *nodes.Cluster // only for onced
+	APIs     []string         // base URLs that accept reserve, complete, and batch calls
+	Gateways []string         // base URLs that accept charges
+	Redis    []string         // addresses that speak the Redis protocol; only for onced and Redis
+	Data     []string         // data directory of each copy; empty for the memory system
+	Cluster  *harness.Cluster // only for onced
 
-	tables   string           // pattern of the files below Data that are not a log
-	charges  string           // base URL that counts the charges
-	provider *nodes.Process   // only for onced
-	frontend *nodes.Process   // nil for onced and raft, whose nodes serve the calls
-	stores   []*nodes.Process // the other systems' stores
-	mountErr error            // of configure, whose caller accepts no error
+	tables   string             // pattern of the files below Data that are not a log
+	charges  string             // base URL that counts the charges
+	provider *harness.Process   // only for onced
+	frontend *harness.Process   // nil for onced and raft, whose nodes serve the calls
+	stores   []*harness.Process // the other systems' stores
+	mountErr error              // of configure, whose caller accepts no error
 }
 
 // Start starts a system and waits until it is ready. Close it even after an error, unless it is
@@ -141,19 +141,19 @@ func startOnced(o Options, binary string) (*System, error) {
 	if o.OneNode {
 		return startOneNode(o, binary)
 	}
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		return nil, err
 	}
 	s := &System{tables: "table-*", charges: "http://" + addr}
-	s.provider = &nodes.Process{
+	s.provider = &harness.Process{
 		Args: []string{o.Onced, "provider", "--addr", addr, "--charge", o.Charge.String()}, Log: filepath.Join(o.Dir, "provider.log"),
 	}
 	if err := s.provider.Start(); err != nil {
 		return nil, err
 	}
 	// All settings that affect the speed have their defaults.
-	s.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 3, Configure: func(n *nodes.Node) {
+	s.Cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: o.Dir, Count: 3, Configure: func(n *harness.Node) {
 		s.configure(o, n)
 		n.Settings["redis_addr"] = n.Redis
 		n.Settings["gateway"] = map[string]any{
@@ -172,8 +172,8 @@ func startOnced(o Options, binary string) (*System, error) {
 
 func startOneNode(o Options, binary string) (*System, error) {
 	s := &System{tables: "table-*"}
-	configure := func(n *nodes.Node) { s.configure(o, n) }
-	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 1, Configure: configure})
+	configure := func(n *harness.Node) { s.configure(o, n) }
+	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: o.Dir, Count: 1, Configure: configure})
 	if err := errors.Join(err, s.mountErr); err != nil {
 		return nil, err
 	}
@@ -192,14 +192,14 @@ func (s *System) update() {
 }
 
 // Replace replaces a stopped node of onced by a new one with an empty directory.
-func (s *System) Replace(ctx context.Context, old *nodes.Node) (*nodes.Node, error) {
+func (s *System) Replace(ctx context.Context, old *harness.Node) (*harness.Node, error) {
 	n, err := s.Cluster.Replace(ctx, old)
 	s.update()
 	return n, errors.Join(err, s.mountErr)
 }
 
 // storeProcesses returns the processes that store data. In the memory system, that is the frontend.
-func (s *System) storeProcesses() (all []*nodes.Process) {
+func (s *System) storeProcesses() (all []*harness.Process) {
 	if s.Cluster != nil {
 		for _, n := range s.Cluster.Nodes {
 			all = append(all, &n.Process)
@@ -207,13 +207,13 @@ func (s *System) storeProcesses() (all []*nodes.Process) {
 		return all
 	}
 	if len(s.stores) == 0 {
-		return []*nodes.Process{s.frontend}
+		return []*harness.Process{s.frontend}
 	}
 	return s.stores
 }
 
 // processes returns all processes except the payment provider.
-func (s *System) processes() []*nodes.Process {
+func (s *System) processes() []*harness.Process {
 	all := s.storeProcesses()
 	if s.frontend != nil && !slices.Contains(all, s.frontend) {
 		all = append(slices.Clip(all), s.frontend)
@@ -229,12 +229,12 @@ func (s *System) WaitReady(ctx context.Context) error {
 		return s.Cluster.WaitReady(ctx)
 	}
 	if s.Cluster != nil {
-		return errors.Join(s.Cluster.WaitReady(ctx), nodes.Poll(ctx, func() error { return s.get(ctx, s.charges+"/charges", nil) }))
+		return errors.Join(s.Cluster.WaitReady(ctx), harness.Poll(ctx, func() error { return s.get(ctx, s.charges+"/charges", nil) }))
 	}
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		for _, p := range s.processes() {
 			if !p.Running() {
-				return nodes.Permanent(fmt.Errorf("%s ended: %w\n%s", filepath.Base(p.Args[0]), p.Err(), p.LogTail(8)))
+				return harness.Permanent(fmt.Errorf("%s ended: %w\n%s", filepath.Base(p.Args[0]), p.Err(), p.LogTail(8)))
 			}
 		}
 		return s.findReady(ctx)
@@ -282,7 +282,7 @@ func (s *System) DoubleCharges(ctx context.Context) (int, error) {
 
 // Leader returns the process whose end causes a failover. It returns errors.ErrUnsupported if the
 // system does not fail over by itself.
-func (s *System) Leader(ctx context.Context) (*nodes.Process, error) {
+func (s *System) Leader(ctx context.Context) (*harness.Process, error) {
 	if s.Cluster != nil {
 		leader, err := s.Cluster.WaitLeader(ctx)
 		if err != nil {
@@ -317,7 +317,7 @@ func (s *System) Restart() error {
 	return nil
 }
 
-func stopAll(processes []*nodes.Process) error {
+func stopAll(processes []*harness.Process) error {
 	errs := make([]error, len(processes))
 	var stopping sync.WaitGroup
 	for i, p := range processes {

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // CPUTime is the CPU time that the processes of a system have used, in user and kernel mode.
@@ -118,7 +118,7 @@ func (s *System) DiskPerCopy() (tables, total int64, err error) {
 	return tables / copies, total / copies, nil
 }
 
-func pidsOf(processes []*nodes.Process) (pids []int) {
+func pidsOf(processes []*harness.Process) (pids []int) {
 	for _, p := range processes {
 		pids = append(pids, p.PID())
 	}

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 // orderTimeout is how long a buyer retries an order.
@@ -35,7 +35,7 @@ func (c *Clients) buyer(ctx context.Context, id int, random *rand.Rand) {
 		}
 		c.addCharge(history.Charge{Key: key, Code: "sent"})
 		c.order(key, c.Gateways, random, func() bool { return ctx.Err() != nil || random.IntN(2) == 0 })
-		load.Sleep(ctx, upTo(random, 60*time.Millisecond))
+		harness.Sleep(ctx, upTo(random, 60*time.Millisecond))
 	}
 }
 
@@ -79,7 +79,7 @@ func (c *Clients) order(key string, gateways []string, random *rand.Rand, leaves
 		if seconds, err := strconv.Atoi(r.header.Get("Retry-After")); err == nil {
 			pause = time.Duration(seconds) * time.Second
 		}
-		load.Sleep(ctx, pause)
+		harness.Sleep(ctx, pause)
 	}
 }
 

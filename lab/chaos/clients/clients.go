@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/chaos/internal/billing"
-	"github.com/onced/onced/lab/load"
 )
 
 // settleTimeout is how long a holder repeats the call that ends its operation.
@@ -171,7 +171,7 @@ func (c *Clients) reserveWithoutOwner(ctx context.Context, id int, random *rand.
 			c.History.AddWrite()
 			c.addRead(history.Record{Key: key, Node: node, State: "in_progress", Token: r.Token, Owner: r.Owner})
 		}
-		load.Sleep(ctx, 10*time.Millisecond+upTo(random, 40*time.Millisecond))
+		harness.Sleep(ctx, 10*time.Millisecond+upTo(random, 40*time.Millisecond))
 	}
 }
 
@@ -187,7 +187,7 @@ func (c *Clients) readStale(ctx context.Context, _ int, random *rand.Rand) {
 		if r := c.get(seat, key, "?stale=true", 500*time.Millisecond); r.err == nil && r.status == http.StatusOK {
 			c.addRead(history.Record{Key: key, Node: node, State: r.State, Token: r.Token, Owner: r.Owner, Body: r.Response.Body})
 		}
-		load.Sleep(ctx, upTo(random, 20*time.Millisecond))
+		harness.Sleep(ctx, upTo(random, 20*time.Millisecond))
 	}
 }
 
@@ -214,10 +214,10 @@ func (c *Clients) reserveOnTwoNodes(ctx context.Context, id int, random *rand.Ra
 				})
 				break
 			}
-			load.Sleep(settle, 50*time.Millisecond)
+			harness.Sleep(settle, 50*time.Millisecond)
 		}
 		cancel()
-		load.Sleep(ctx, 20*time.Millisecond+upTo(random, 60*time.Millisecond))
+		harness.Sleep(ctx, 20*time.Millisecond+upTo(random, 60*time.Millisecond))
 	}
 }
 

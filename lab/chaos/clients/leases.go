@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -30,7 +30,7 @@ func (c *Clients) holdLeases(ctx context.Context, id int, random *rand.Rand) {
 	for n := 0; ctx.Err() == nil; n++ {
 		key, seat := fmt.Sprintf("%s-lease-%d-%d", c.Prefix, id, n), random.IntN(len(c.APIs))
 		holders.Go(func() { c.holdLease(ctx, key, seat) })
-		load.Sleep(ctx, leaseInterval)
+		harness.Sleep(ctx, leaseInterval)
 	}
 }
 
@@ -39,7 +39,7 @@ func (c *Clients) holdLease(ctx context.Context, key string, seat int) {
 	if c.call(seat, key, "reserve", 10*time.Second, object{"fingerprint": "f", "lease": heldLease.String()}).Token == 0 {
 		return
 	}
-	load.Sleep(ctx, time.Duration(check.EarliestLeaseEnd(lease)-c.History.Now())-readMargin)
+	harness.Sleep(ctx, time.Duration(check.EarliestLeaseEnd(lease)-c.History.Now())-readMargin)
 	r := c.get(seat, key, "", 10*time.Second)
 	if lease.At, lease.State = c.History.Now(), r.State; r.err == nil && r.status == http.StatusOK {
 		c.History.Add(func(h *history.History) { h.Leases = append(h.Leases, lease) })

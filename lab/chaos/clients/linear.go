@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/linear"
-	"github.com/onced/onced/lab/load"
 )
 
 // policy describes a group of keys that are checked for linearizability.
@@ -40,7 +40,7 @@ func (c *Clients) linearClient(ctx context.Context, id int, random *rand.Rand) {
 		if r.Lost {
 			pause += 100 * time.Millisecond // lost calls make the check much more expensive
 		}
-		load.Sleep(ctx, pause)
+		harness.Sleep(ctx, pause)
 	}
 }
 

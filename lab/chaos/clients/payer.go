@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/chaos/internal/billing"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -53,13 +53,13 @@ func (c *Clients) payer(ctx context.Context, _ int, random *rand.Rand) {
 					return
 				}
 				fault = ""
-				load.Sleep(ctx, retryPause)
+				harness.Sleep(ctx, retryPause)
 			}
 		})
 		if c.Billing.Fault() == "" {
-			load.Sleep(ctx, billPause)
+			harness.Sleep(ctx, billPause)
 		} else {
-			load.Sleep(ctx, rushedBillPause)
+			harness.Sleep(ctx, rushedBillPause)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (c *Clients) RepeatBills() {
 		return
 	}
 	deadline := time.Now().Add(settleTimeout)
-	load.Run(context.Background(), load.Options{Callers: 32, Count: len(bills)}, func(_ context.Context, _, i int) error {
+	harness.RunLoad(context.Background(), harness.LoadOptions{Callers: 32, Count: len(bills)}, func(_ context.Context, _, i int) error {
 		for gateway := i; ; gateway++ {
 			r := c.sendBill(bills[i], gateway, "")
 			r.Last = isPaid(r) || time.Now().After(deadline)

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -36,6 +36,6 @@ func (c *Clients) probe(ctx context.Context) {
 				h.Probes = append(h.Probes, p)
 			})
 		})
-		load.Sleep(ctx, probeInterval)
+		harness.Sleep(ctx, probeInterval)
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/linear"
-	"github.com/onced/onced/lab/load"
 )
 
 // redisPeriod is the time after which the Redis clients switch to new keys.
@@ -26,15 +26,15 @@ func (c *Clients) redisClient(ctx context.Context, id int, random *rand.Rand) {
 	for len(c.Redis) > 0 && ctx.Err() == nil {
 		conn, err := net.DialTimeout("tcp", c.Redis[random.IntN(len(c.Redis))], 500*time.Millisecond)
 		if err != nil {
-			load.Sleep(ctx, 50*time.Millisecond)
+			harness.Sleep(ctx, 50*time.Millisecond)
 			continue
 		}
 		replies := bufio.NewReader(conn)
 		for ctx.Err() == nil && random.IntN(50) != 0 && c.sendCommands(conn, replies, id, random) {
-			load.Sleep(ctx, upTo(random, 20*time.Millisecond))
+			harness.Sleep(ctx, upTo(random, 20*time.Millisecond))
 		}
 		conn.Close()
-		load.Sleep(ctx, 100*time.Millisecond) // lost commands make the check much more expensive
+		harness.Sleep(ctx, 100*time.Millisecond) // lost commands make the check much more expensive
 	}
 }
 

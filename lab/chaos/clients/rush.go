@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -26,7 +26,7 @@ func rush(ctx context.Context, random *rand.Rand, operate func(n int, random *ra
 			own := rand.New(rand.NewPCG(random.Uint64(), 0))
 			running.Go(func() { operate(n, own) })
 		}
-		load.Sleep(ctx, upTo(random, rushPause))
+		harness.Sleep(ctx, upTo(random, rushPause))
 	}
 }
 

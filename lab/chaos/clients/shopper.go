@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -63,12 +63,12 @@ func (c *Clients) shopper(ctx context.Context, prefix string, kind history.Payme
 			keys.Go(func() {
 				c.doubleClick(p, body, n+i, givesUp)
 				c.doubleClick(p, goodCard(), n+i+1, givesUp)
-				load.Sleep(ctx, pause)
+				harness.Sleep(ctx, pause)
 				c.pay(p, body, n+i+2, givesUp)
 			})
 		}
 		running.Go(func() { keys.Wait(); <-room })
-		load.Sleep(ctx, upTo(random, 300*time.Millisecond))
+		harness.Sleep(ctx, upTo(random, 300*time.Millisecond))
 	}
 }
 
@@ -116,7 +116,7 @@ func (c *Clients) pay(p history.Payment, body object, gateway int, leaves func(b
 		if r.err == nil && r.Retry != "same_key" || leaves(r.err != nil || r.Code == "outcome_unknown") {
 			break
 		}
-		load.Sleep(ctx, 200*time.Millisecond)
+		harness.Sleep(ctx, 200*time.Millisecond)
 	}
 	p.At = c.History.Now()
 	c.History.Add(func(h *history.History) { h.Payments = append(h.Payments, p) })
@@ -136,7 +136,7 @@ func (c *Clients) PayAgain() {
 	if len(last) == 0 {
 		return
 	}
-	load.Run(context.Background(), load.Options{Callers: 16, Count: len(last)}, func(_ context.Context, _, i int) error {
+	harness.RunLoad(context.Background(), harness.LoadOptions{Callers: 16, Count: len(last)}, func(_ context.Context, _, i int) error {
 		c.pay(last[i], goodCard(), i, func(bool) bool { return false })
 		return nil
 	})

@@ -9,8 +9,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -25,7 +25,7 @@ func (c *Clients) worker(ctx context.Context, id int, random *rand.Rand) {
 	defer keeper.Close(context.Background())
 	for n := 0; ctx.Err() == nil; n++ {
 		c.work(ctx, keeper, fmt.Sprintf("w%d-%d", id, n), random)
-		load.Sleep(ctx, upTo(random, 20*time.Millisecond))
+		harness.Sleep(ctx, upTo(random, 20*time.Millisecond))
 	}
 }
 
@@ -116,7 +116,7 @@ func (o *operation) reserve(ctx context.Context) bool {
 		case code != onced.CodeRequestInProgress:
 			return false
 		}
-		load.Sleep(ctx, onced.AsProblem(err).RetryAfter)
+		harness.Sleep(ctx, onced.AsProblem(err).RetryAfter)
 	}
 	return false
 }
@@ -198,7 +198,7 @@ func (o *operation) settle(verb string, call func(context.Context) error) bool {
 			})
 			return false
 		}
-		load.Sleep(ctx, max(100*time.Millisecond, onced.AsProblem(err).RetryAfter))
+		harness.Sleep(ctx, max(100*time.Millisecond, onced.AsProblem(err).RetryAfter))
 	}
 	return false
 }

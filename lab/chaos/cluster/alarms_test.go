@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 )
 
 // TestFalseAlarms verifies that findings are noticed in both formats of the log, even if they have ended.
@@ -29,7 +29,7 @@ func TestFalseAlarms(t *testing.T) {
 		if seat == 1 {
 			handler = slog.NewJSONHandler(file, nil)
 		}
-		board := findings.New(slog.New(handler))
+		board := logs.NewFindings(slog.New(handler))
 		board.Set(kind, "the cause")
 		board.Set(kind, "")
 	}

@@ -30,10 +30,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/internal/billing"
 	"github.com/onced/onced/lab/chaos/shop"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // Size is the number of nodes.
@@ -65,7 +64,7 @@ type Cluster struct {
 	Incidents Incidents
 
 	options  Options
-	nodes    *nodes.Cluster
+	nodes    *harness.Cluster
 	network  *network         // nil unless the nodes have their own network namespaces
 	project  *project         // nil unless the nodes are containers
 	provider string           // base URL of the payment provider
@@ -95,7 +94,7 @@ func New(o Options) (*Cluster, error) {
 		}
 		host = hostIP
 	}
-	payments, err := provider.New(net.JoinHostPort(host, "0"), chargeTime)
+	payments, err := harness.NewProvider(net.JoinHostPort(host, "0"), chargeTime)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +111,7 @@ func New(o Options) (*Cluster, error) {
 	if err := c.addKey(); err != nil {
 		return c, err
 	}
-	c.nodes, err = nodes.New(nodes.Options{Binary: o.Binary, Dir: o.Dir, Count: Size, Command: c.command})
+	c.nodes, err = harness.NewCluster(harness.ClusterOptions{Binary: o.Binary, Dir: o.Dir, Count: Size, Command: c.command})
 	if err != nil {
 		return c, err
 	}
@@ -128,7 +127,7 @@ func New(o Options) (*Cluster, error) {
 func (c *Cluster) secretFile() string { return filepath.Join(c.options.Dir, "secret") }
 
 // command returns the command that runs a node in its network namespace.
-func (c *Cluster) command(n *nodes.Node, args []string) []string {
+func (c *Cluster) command(n *harness.Node, args []string) []string {
 	if c.network == nil {
 		return args
 	}
@@ -246,7 +245,7 @@ func (c *Cluster) WaitReady(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for _, n := range c.Nodes() {
-		err := nodes.Poll(ctx, func() error {
+		err := harness.Poll(ctx, func() error {
 			if !n.Running() && n.MayEnd { // after a disk error, a node can take some time to end
 				return errors.Join(errors.New("restarted"), n.Start())
 			}
@@ -256,7 +255,7 @@ func (c *Cluster) WaitReady(ctx context.Context, timeout time.Duration) error {
 			return fmt.Errorf("%s is not ready within %s: %w", n.Name, timeout, err)
 		}
 	}
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		for _, n := range c.Nodes() {
 			status, err := n.Status(ctx)
 			if err != nil {
@@ -281,7 +280,7 @@ func (c *Cluster) Replace(ctx context.Context, old *Node) error {
 	defer cancel()
 	others := c.Except(old)
 	try := 0
-	err := nodes.Poll(ctx, func() error {
+	err := harness.Poll(ctx, func() error {
 		try++
 		err := others[try%len(others)].Delete(ctx, "/v1/cluster/members/"+old.Name+"?reason=replaced")
 		if err != nil && strings.Contains(err.Error(), "status 404") {
@@ -316,7 +315,7 @@ func (c *Cluster) Replace(ctx context.Context, old *Node) error {
 func (c *Cluster) WaitCancels(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		for _, n := range c.Nodes() {
 			metrics, err := n.Metrics(ctx)
 			if err != nil {
@@ -365,10 +364,10 @@ func (c *Cluster) CompareTables(ctx context.Context, timeout time.Duration) erro
 }
 
 // Charges waits until no charge is in flight and returns all charges of the payment provider.
-func (c *Cluster) Charges(ctx context.Context) (*provider.Ledger, error) {
+func (c *Cluster) Charges(ctx context.Context) (*harness.Ledger, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return provider.ReadLedger(ctx, c.provider)
+	return harness.ReadLedger(ctx, c.provider)
 }
 
 // Shop returns the service behind the routes with guards and pays, or nil if the nodes are containers, which have no such routes.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // ended is a process that has ended.
@@ -27,7 +27,7 @@ func (*ended) Stop(time.Duration) error    { return nil }
 func (e *ended) Start() error              { e.starts++; return nil }
 
 func endedNode() *Node {
-	n := &Node{Node: &nodes.Node{Name: "n1"}, cluster: &Cluster{}, process: &ended{}}
+	n := &Node{Node: &harness.Node{Name: "n1"}, cluster: &Cluster{}, process: &ended{}}
 	n.starts.Store(1)
 	return n
 }

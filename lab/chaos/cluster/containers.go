@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // project is a run of docker-compose.yml with its own names and ports.
@@ -34,14 +34,14 @@ func NewContainers(o Options) (*Cluster, error) {
 		p.compose = []string{"docker-compose"}
 	}
 	p.env = append(os.Environ(), "COMPOSE_PROJECT_NAME="+name, "ONCED_IMAGE="+name+":node", "COMPOSE_FILE=docker-compose.yml")
-	c := &Cluster{options: o, project: p, nodes: &nodes.Cluster{}, close: func() {}}
+	c := &Cluster{options: o, project: p, nodes: &harness.Cluster{}, close: func() {}}
 	publish := func(variable string) (string, error) {
-		addr, err := nodes.FreeAddr()
+		addr, err := harness.FreeAddr()
 		p.env = append(p.env, variable+"="+addr)
 		return addr, err
 	}
 	for seat, service := range services {
-		n := &nodes.Node{Name: service}
+		n := &harness.Node{Name: service}
 		n.Log = filepath.Join(o.Dir, service+".log")
 		var err, err2 error
 		n.API, err = publish(strings.ToUpper(service) + "_API")

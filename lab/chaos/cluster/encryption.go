@@ -16,8 +16,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/leaks"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // keyFile returns the path of the encryption keys, which all nodes share.
@@ -51,7 +51,7 @@ func (c *Cluster) PrepareRotation(ctx context.Context, timeout time.Duration) er
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	current := crypt.NewKey(c.keys[0]).String()
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		for _, n := range c.Nodes() {
 			status, err := n.Status(ctx)
 			if err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/replicas"
 )
 
@@ -25,7 +25,7 @@ func TestOnlyCausedIncidentsAreJustified(t *testing.T) {
 		c.seats[seat] = endedNode()
 		c.seats[seat].Log = log.Name()
 	}
-	board := findings.New(slog.New(slog.NewTextHandler(log, nil)))
+	board := logs.NewFindings(slog.New(slog.NewTextHandler(log, nil)))
 	report := func(i replicas.Incident, wantAlarms int) {
 		t.Helper()
 		board.Set(onced.FindingTablesDiffer, i.Finding())

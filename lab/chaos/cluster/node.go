@@ -14,14 +14,14 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // Node is a node of the cluster.
 type Node struct {
-	*nodes.Node  // addresses, files, and queries
-	faults.Files // controls the clock, the disk, and the table
+	*harness.Node // addresses, files, and queries
+	faults.Files  // controls the clock, the disk, and the table
 
 	// MayEnd is set by a fault that can end the process at any time until its next start.
 	MayEnd bool
@@ -41,7 +41,7 @@ type Node struct {
 	hasUnreadDamage bool // see ReadDamagedTable
 }
 
-// process runs a node: a *nodes.Node or a container.
+// process runs a node: a *harness.Node or a container.
 type process interface {
 	Start() error
 	Running() bool
@@ -52,7 +52,7 @@ type process interface {
 }
 
 // newNode configures a node for a seat and mounts its disk.
-func (c *Cluster) newNode(n *nodes.Node, seat int) (*Node, error) {
+func (c *Cluster) newNode(n *harness.Node, seat int) (*Node, error) {
 	node := &Node{Node: n, cluster: c, seat: seat, process: n, disk: n.Data, Files: faults.Files(n.Data)}
 	if c.network != nil {
 		_, port, _ := net.SplitHostPort(n.Peer)
@@ -63,7 +63,7 @@ func (c *Cluster) newNode(n *nodes.Node, seat int) (*Node, error) {
 	}
 	n.Data = filepath.Join(node.disk, "data")
 	n.Env = append(node.Env(), faults.LogBytes(400_000)) // small, so that a node needs a snapshot after a few seconds
-	n.Settings = nodes.Settings{
+	n.Settings = harness.Settings{
 		"cluster_secret_file": c.secretFile(), "request_timeout": requestTimeout.String(), "drain_timeout": "3s",
 		"gateway_secret_file": c.secretFile(), "gateway": c.gatewaySettings(n.Gateway), "redis_addr": n.Redis,
 	}
@@ -126,7 +126,7 @@ var ErrEnded = errors.New("the node has ended")
 // ready returns nil if the node is ready.
 func (n *Node) ready(ctx context.Context) error {
 	if !n.Running() {
-		return nodes.Permanent(fmt.Errorf("%w: %s", ErrEnded, n.EndReason()))
+		return harness.Permanent(fmt.Errorf("%w: %s", ErrEnded, n.EndReason()))
 	}
 	return n.Get(ctx, "/readyz", nil)
 }
@@ -136,7 +136,7 @@ func (n *Node) ready(ctx context.Context) error {
 func (n *Node) WaitReady(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return nodes.Poll(ctx, func() error { return n.ready(ctx) })
+	return harness.Poll(ctx, func() error { return n.ready(ctx) })
 }
 
 // unexpectedEnd describes how the node ended, or returns "" if it is running or a fault explains

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // Running returns the nodes that are running.
@@ -36,7 +36,7 @@ func (c *Cluster) WaitCaughtUp(ctx context.Context) error {
 			committed = max(committed, status.CommitIndex)
 		}
 	}
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		running := c.Running()
 		for _, n := range running {
 			metrics, err := n.Metrics(ctx)

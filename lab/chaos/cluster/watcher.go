@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // watchInterval is the pause between two calls for the status of a node.
@@ -36,7 +36,7 @@ func (c *Cluster) Watch(log func(text string)) *Watcher {
 	w := &Watcher{incidents: &c.Incidents, log: log, stop: stop, seen: map[string]bool{}}
 	for seat := range Size {
 		w.running.Go(func() {
-			for ; ctx.Err() == nil; load.Sleep(ctx, watchInterval) {
+			for ; ctx.Err() == nil; harness.Sleep(ctx, watchInterval) {
 				if status, err := c.Nodes()[seat].Status(ctx); err == nil { // Otherwise, a fault is in the way.
 					w.add(status)
 				}

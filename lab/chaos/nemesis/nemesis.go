@@ -16,10 +16,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/load"
 )
 
 // combined is the fraction of injections with two faults at the same time.
@@ -71,7 +71,7 @@ type Nemesis struct {
 func (n *Nemesis) Run(ctx context.Context, h *history.History) (found []check.Violation) {
 	rest := func(d time.Duration) {
 		p := history.Period{Situations: []history.Situation{history.NoFault}, Begin: h.Now()}
-		load.Sleep(ctx, d)
+		harness.Sleep(ctx, d)
 		found = append(found, n.endPeriod(ctx, h, p)...)
 	}
 	rest(500 * time.Millisecond)
@@ -153,7 +153,7 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 		duration += e.duration
 	}
 	time.Sleep(min(duration, minDuration))
-	load.Sleep(ctx, duration-minDuration)
+	harness.Sleep(ctx, duration-minDuration)
 	running, elections := n.Cluster.Running(), 0
 	if effects[0].situation == history.AllSlow {
 		if lastTerm, err := n.Cluster.Term(repair); err != nil || firstErr != nil {

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/chaos/history"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // This file divides a round into the periods that check.Pauses judges.
@@ -88,7 +88,7 @@ func (n *Nemesis) endPeriod(ctx context.Context, h *history.History, p history.P
 // and reach the others.
 func (n *Nemesis) waitWorking(ctx context.Context, h *history.History, afterFault bool) error {
 	start := h.Now()
-	err := nodes.Poll(ctx, func() error {
+	err := harness.Poll(ctx, func() error {
 		for seat, node := range n.Cluster.Nodes() {
 			if node.Running() && !h.Probed(seat, start) {
 				return fmt.Errorf("%s acknowledges no write", node.Name)

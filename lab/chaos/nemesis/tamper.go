@@ -12,9 +12,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/faults"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // The faults of this file damage the table of a running node, and fail unless onced finds the damage. They run between
@@ -80,7 +80,7 @@ func complete(ctx context.Context, n *cluster.Node, id onced.ID) error {
 		return err
 	}
 	defer keeper.Close(ctx)
-	return nodes.Poll(ctx, func() error { // An election can be in the way.
+	return harness.Poll(ctx, func() error { // An election can be in the way.
 		reserved, err := keeper.Reserve(ctx, onced.ReserveRequest{ID: id, Fingerprint: "f", Owner: "tamper"})
 		if err != nil {
 			return fmt.Errorf("reserving %s through %s: %w", id.Key, n.Name, err)
@@ -175,7 +175,7 @@ func (t *tampering) awaitIncident(ctx context.Context) error {
 func (t *tampering) awaitFinding(ctx context.Context, list []*cluster.Node) (finding string, _ error) {
 	want := "outvoted " + t.wrong.Name + ";"
 	for _, n := range list {
-		err := nodes.Poll(ctx, func() (err error) {
+		err := harness.Poll(ctx, func() (err error) {
 			if finding, err = n.Incident(ctx); err == nil && !strings.Contains(finding, want) {
 				return fmt.Errorf("%s reports the incident %q, want one with %q", n.Name, finding, want)
 			}
@@ -197,7 +197,7 @@ func (t *tampering) bringBack(ctx context.Context) error {
 	if err := t.wrong.Start(); err != nil {
 		return err
 	}
-	err = nodes.Poll(ctx, func() error {
+	err = harness.Poll(ctx, func() error {
 		if !t.wrong.Running() {
 			return nil
 		}
@@ -228,7 +228,7 @@ func (t *tampering) clear(ctx context.Context) error {
 	if err := t.intact[1].ClearIncident(ctx); err != nil {
 		return err
 	}
-	if err := nodes.Poll(ctx, func() error { return t.cluster.CheckNoIncident(ctx) }); err != nil {
+	if err := harness.Poll(ctx, func() error { return t.cluster.CheckNoIncident(ctx) }); err != nil {
 		return fmt.Errorf("after the incident was cleared: %w", err)
 	}
 	result, err := t.cluster.CompareAll(ctx, t.intact[1])

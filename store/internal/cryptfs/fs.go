@@ -27,7 +27,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 )
 
 const (
@@ -80,10 +80,10 @@ func damaged(cause error) error { return damageError{cause} }
 
 type damageError struct{ cause error }
 
-func (e damageError) Error() string { return fmt.Sprintf("%v: %v", datafile.ErrDamaged, e.cause) }
+func (e damageError) Error() string { return fmt.Sprintf("%v: %v", disk.ErrDamaged, e.cause) }
 
 func (damageError) Is(target error) bool {
-	return target == datafile.ErrDamaged || target == pebble.ErrCorruption
+	return target == disk.ErrDamaged || target == pebble.ErrCorruption
 }
 
 // Keys are the keys of a data directory. The zero value has none. It is safe for concurrent use.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/disk"
 )
 
 // Dir is the path of a directory with backups. The first backup creates it.
@@ -45,7 +45,7 @@ func (d Dir) list(context.Context) (files []string, err error) {
 }
 
 func (d Dir) write(_ context.Context, file string, content io.Reader, size int64, _ func(), verify func(io.Reader) error) error {
-	if err := durable.MkdirAll(string(d)); err != nil {
+	if err := disk.MkdirAll(string(d)); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(d.path(file+partialSuffix), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
@@ -61,7 +61,7 @@ func (d Dir) write(_ context.Context, file string, content io.Reader, size int64
 	if err := os.Rename(f.Name(), d.path(file)); err != nil {
 		return err
 	}
-	return durable.SyncDir(string(d))
+	return disk.SyncDir(string(d))
 }
 
 // copySynced syncs often, because one large sync would delay writes to a Raft log on the same disk.

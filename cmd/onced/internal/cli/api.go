@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -51,7 +51,7 @@ func (c *ClusterFlags) connection() ([]string, *x509.CertPool, error) {
 	}
 	roots, err := certificate.Roots(c.CA)
 	if err != nil {
-		return nil, nil, Refuse(fmt.Errorf("--ca: %w", oserr.Explain(err)))
+		return nil, nil, Refuse(fmt.Errorf("--ca: %w", disk.Explain(err)))
 	}
 	return nodes, roots, nil
 }
@@ -161,7 +161,7 @@ func (n NodeAPI) Open(ctx context.Context, method, path string, body any) (*http
 	}
 	response, err := n.client.Do(request)
 	if err != nil || response.StatusCode < 300 {
-		return response, oserr.Explain(certificate.Explain(err))
+		return response, disk.Explain(certificate.Explain(err))
 	}
 	defer response.Body.Close()
 	var problem struct{ Code, Detail string }

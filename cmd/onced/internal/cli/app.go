@@ -11,7 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // The exit codes of all commands.
@@ -55,7 +55,7 @@ func OnCommandLine(parsed *kong.Context, flag string) bool {
 // Exit prints an error as the last output, and returns the exit code. It is safe for concurrent use.
 func (a *App) Exit(err error) int {
 	var code ExitCode
-	switch err = oserr.Explain(err); {
+	switch err = disk.Explain(err); {
 	case err == nil:
 		return ExitDone
 	case errors.As(err, &code):

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // ReadBodyFile returns the body in a file for a message with the given headers.
@@ -17,7 +17,7 @@ import (
 // JSON and forms are text, which editors and shells save in ways that clients and services cannot parse. The result is
 // UTF-8 without a byte order mark or a last line ending. All other bodies are bytes, and are kept exactly.
 func ReadBodyFile(path string, h http.Header) ([]byte, error) {
-	content, err := textfile.ReadBytes(path, textfile.MaxSize)
+	content, err := usertext.ReadBytes(path, usertext.MaxSize)
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func ReadBodyFile(path string, h http.Header) ([]byte, error) {
 	if charset := params["charset"]; h.Get("Content-Encoding") != "" || charset != "" && !strings.EqualFold(charset, "utf-8") {
 		return content, nil
 	}
-	text, err := textfile.Decode(content)
+	text, err := usertext.Decode(content)
 	text = bytes.TrimRight(text, "\n")
 	start := bytes.TrimSpace(text)
 	isForm := mediaType == "application/x-www-form-urlencoded"
@@ -33,7 +33,7 @@ func ReadBodyFile(path string, h http.Header) ([]byte, error) {
 	switch {
 	case !isForm && !isJSON:
 		isText := mediaType == "" || strings.HasPrefix(mediaType, "text/")
-		if isText && textfile.HasUTF16Mark(content) {
+		if isText && usertext.HasUTF16Mark(content) {
 			return nil, fmt.Errorf("%s is in UTF-16; save it as UTF-8, or set a Content-Type with charset=utf-16", path)
 		}
 		return content, nil

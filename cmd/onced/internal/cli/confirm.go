@@ -9,7 +9,7 @@ import (
 
 	"github.com/mattn/go-isatty"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // IsTerminal reports whether r is a terminal.
@@ -25,7 +25,7 @@ func (a *App) ReadLine() string {
 	lines := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(io.LimitReader(a.Stdin, maxAnswer)).ReadString('\n')
-		lines <- strings.TrimSpace(strings.TrimPrefix(line, textfile.Mark)) // PowerShell's pipes can add the mark
+		lines <- strings.TrimSpace(strings.TrimPrefix(line, usertext.Mark)) // PowerShell's pipes can add the mark
 	}()
 	select {
 	case line := <-lines:

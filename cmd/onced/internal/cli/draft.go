@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/disk"
 )
 
 // CreateDraft creates a temporary file that Publish later renames to name. Only the owner can read it.
@@ -27,5 +27,5 @@ func Publish(file *os.File, name string) error {
 	if err := os.Rename(file.Name(), name); err != nil {
 		return err
 	}
-	return durable.SyncDir(filepath.Dir(name))
+	return disk.SyncDir(filepath.Dir(name))
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // standaloneSettings are the settings that only the file of onced gateway has.
@@ -50,7 +50,7 @@ func CheckBlock(path string) (*routes.Config, *routes.Settings, error) {
 		block.TLSCert, block.TLSKey = "", ""
 	}
 	settings, err := routes.Compile(*block, nil)
-	return block, settings, file.locate(oserr.Explain(err))
+	return block, settings, file.locate(disk.Explain(err))
 }
 
 // CheckNames checks only the names and types of the settings in a node's file.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // ReadEncryptionKeys returns the keys in a file, or none if path is empty. It refuses a file in one of the directories that
@@ -14,7 +14,7 @@ import (
 func ReadEncryptionKeys(path string, protected ...string) (crypt.Ring, error) {
 	ring, err := crypt.Load(path)
 	if err != nil {
-		return nil, fmt.Errorf("encryption_key_file: %w", oserr.Explain(err))
+		return nil, fmt.Errorf("encryption_key_file: %w", disk.Explain(err))
 	}
 	for _, dir := range protected {
 		if path != "" && dir != "" && isInside(path, dir) {

@@ -14,8 +14,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // document is a configuration file.
@@ -33,7 +33,7 @@ func merge(path string, settings, parsed any, isSet func(flag string) bool) (*do
 	}
 	content, err := readFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("config: %w", oserr.Explain(err))
+		return nil, fmt.Errorf("config: %w", disk.Explain(err))
 	}
 	d := &document{path: path, isSet: isSet}
 	if err := d.decode(content, settings); err != nil {
@@ -52,11 +52,11 @@ func merge(path string, settings, parsed any, isSet func(flag string) bool) (*do
 const maxFileSize = 1 << 20
 
 func readFile(path string) ([]byte, error) {
-	content, err := textfile.ReadBytes(path, maxFileSize)
+	content, err := usertext.ReadBytes(path, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
-	switch content, err = textfile.Decode(content); {
+	switch content, err = usertext.Decode(content); {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", path, err)
 	case !utf8.Valid(content):

@@ -8,8 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/onced/onced/internal/textfile"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // EnvName returns the environment variable of a flag, such as ONCED_NODE_ID for node-id.
@@ -22,7 +21,7 @@ func EnvName(flag string) string {
 func CleanEnvironment() {
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
-		switch clean := strings.TrimRight(strings.TrimPrefix(value, textfile.Mark), "\r"); {
+		switch clean := strings.TrimRight(strings.TrimPrefix(value, usertext.Mark), "\r"); {
 		case !strings.HasPrefix(name, "ONCED_"):
 		case clean == "":
 			os.Unsetenv(name)
@@ -46,7 +45,7 @@ func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
 	if err != nil {
 		return err
 	}
-	d, err := units.ParseDuration(token.String())
+	d, err := usertext.ParseDuration(token.String())
 	target.SetInt(int64(d))
 	return err
 }

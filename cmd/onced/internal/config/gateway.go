@@ -12,8 +12,8 @@ import (
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/gateway"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Gateway contains the settings of onced gateway. Settings that Serve also has mean the same thing.
@@ -41,7 +41,7 @@ type Gateway struct {
 
 	Gateway *gateway.Config `kong:"-" yaml:"gateway" help:"The service to protect, and its routes. This block is required. See docs/routes.md."`
 
-	Secret   textfile.Secret `kong:"-" yaml:"-"` // content of GatewaySecretFile
+	Secret   usertext.Secret `kong:"-" yaml:"-"` // content of GatewaySecretFile
 	NodeList []string        `kong:"-" yaml:"-"` // base URLs of Nodes
 }
 
@@ -84,7 +84,7 @@ func completeGateway(block *gateway.Config, addr *string, drain *time.Duration) 
 	*addr = cmp.Or(*addr, block.Addr, defaultAddr)
 	block.Addr = *addr
 	if err := block.Validate(); err != nil {
-		return oserr.Explain(err)
+		return disk.Explain(err)
 	}
 	*drain = cmp.Or(*drain, max(minDrain, block.LongestTimeout()))
 	return nil
@@ -95,7 +95,7 @@ func (g *Gateway) ReadToken() (string, error) {
 	if g.TokenFile == "" {
 		return g.Token, nil
 	}
-	token, err := textfile.Word(g.TokenFile)
+	token, err := usertext.Word(g.TokenFile)
 	if errors.As(err, new(*fs.PathError)) {
 		return "", fmt.Errorf("token_file: %w", err)
 	} else if err != nil {

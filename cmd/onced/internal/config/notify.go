@@ -11,7 +11,7 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cmd/onced/internal/notify"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 const maxNotifyAfter = 30 * 24 * time.Hour
@@ -46,7 +46,7 @@ func (s *Serve) readNotifyKeys() (keys [][]byte, err error) {
 	}
 	file, err := secretfile.Read(s.NotifySecretFile)
 	if err != nil {
-		return nil, oserr.Explain(err)
+		return nil, disk.Explain(err)
 	}
 	for _, entry := range file.Cluster {
 		for secret := range bytes.FieldsSeq(entry.Value) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // RouteFile is the part of the file of a node or a gateway that determines the IDs of keys.
@@ -40,10 +40,10 @@ func ReadRouteFile(path string) (*RouteFile, error) {
 func (f *RouteFile) HasOwnSecret() bool { return f.gatewaySecret != "" }
 
 // TenantSecret returns the gateway's secret, or none if its tenants do not depend on one. copyFile is a copy of it, or "".
-func (f *RouteFile) TenantSecret(copyFile string) (textfile.Secret, error) {
+func (f *RouteFile) TenantSecret(copyFile string) (usertext.Secret, error) {
 	switch {
 	case !onced.TenantUsesSecret(f.gateway.Tenant):
-		return textfile.Secret{}, nil
+		return usertext.Secret{}, nil
 	case f.HasOwnSecret():
 		return chooseSecret("gateway_secret_file", f.gatewaySecret, copyFile)
 	}
@@ -60,7 +60,7 @@ func (f *RouteFile) Compile(secret []byte) (*routes.Settings, error) {
 }
 
 // chooseSecret returns the secret in the file of a setting or, if that cannot be read, in the file of the flag.
-func chooseSecret(setting, settingFile, flagFile string) (none textfile.Secret, _ error) {
+func chooseSecret(setting, settingFile, flagFile string) (none usertext.Secret, _ error) {
 	fromFlag, err := readSecret("--gateway-secret-file", flagFile)
 	if err != nil {
 		return none, err

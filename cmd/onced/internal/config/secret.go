@@ -5,8 +5,8 @@ import (
 
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // minSecret is the length of the shortest secret that any release has accepted, in bytes.
@@ -14,7 +14,7 @@ const minSecret = 16
 
 // readSecret returns the gateways' secret in a file, or none if path is empty. It accepts one that is easy to guess, because a
 // gateway must keep the secret that its records were written with.
-func readSecret(setting, path string) (textfile.Secret, error) {
+func readSecret(setting, path string) (usertext.Secret, error) {
 	file, err := readSecrets(setting, path)
 	return file.Gateway, err
 }
@@ -25,15 +25,15 @@ func readSecrets(setting, path string) (secretfile.File, error) {
 	}
 	file, err := secretfile.Read(path)
 	if err != nil {
-		return file, fmt.Errorf("%s: %w", setting, oserr.Explain(err))
+		return file, fmt.Errorf("%s: %w", setting, disk.Explain(err))
 	}
-	all := []*textfile.Secret{&file.Gateway}
+	all := []*usertext.Secret{&file.Gateway}
 	for i := range file.Cluster {
 		all = append(all, &file.Cluster[i])
 	}
 	for _, secret := range all {
 		if len(secret.Value) < minSecret && len(secret.Verbatim) >= minSecret { // What looks like a comment can be part of a passphrase.
-			*secret = textfile.Secret{Value: secret.Verbatim}
+			*secret = usertext.Secret{Value: secret.Verbatim}
 		}
 		if len(secret.Value) < minSecret {
 			return file, fmt.Errorf("%s: %w", setting, peer.CheckSecret(secret.Value))

@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/s3"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Serve contains the settings of onced serve. The command line parser reads the tags, and scripts/reference writes
@@ -87,8 +87,8 @@ type Serve struct {
 	// Secrets is the content of ClusterSecretFile, and Secret its newest one. Without a file of its own, GatewaySecret is
 	// Secrets.Gateway.
 	Secrets       secretfile.File `kong:"-" yaml:"-"`
-	Secret        textfile.Secret `kong:"-" yaml:"-"`
-	GatewaySecret textfile.Secret `kong:"-" yaml:"-"`
+	Secret        usertext.Secret `kong:"-" yaml:"-"`
+	GatewaySecret usertext.Secret `kong:"-" yaml:"-"`
 	// EncryptionKeys is the content of EncryptionKeyFile.
 	EncryptionKeys crypt.Ring `kong:"-" yaml:"-"`
 	// Receiver contains NotifyURL and the content of NotifySecretFile. It is nil if notifications are off.

@@ -6,13 +6,13 @@ import (
 
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // TestSharedDigests verifies that the digests stay the same in later releases.
 func TestSharedDigests(t *testing.T) {
-	s := Serve{GatewaySecret: textfile.Secret{Value: []byte("secret")}}
+	s := Serve{GatewaySecret: usertext.Secret{Value: []byte("secret")}}
 	got := s.Shared(&gateway.Config{Routes: []routes.Route{{Match: "POST /pay"}}}, nil)
 	if got["gateway_secret_file"] != "digest 5a2ebcb7" || got["gateway.routes"] != "digest eb0ecc83" {
 		t.Errorf("got %v", got)

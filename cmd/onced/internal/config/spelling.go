@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // spellings contains the settings that people write in several ways, with the function that returns the clean one.
@@ -164,7 +164,7 @@ func cleanScalar(node *yaml.Node, t reflect.Type) error {
 	switch kind := t.Kind(); {
 	case node.ShortTag() == "!!null":
 	case t == reflect.TypeFor[time.Duration]():
-		d, err := units.ParseDuration(node.Value)
+		d, err := usertext.ParseDuration(node.Value)
 		if err != nil {
 			return fmt.Errorf("line %d: %w", node.Line, err)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Bytes is a size in bytes. Its text form can have a unit: 1048576, 1MiB, or 1MB.
@@ -23,7 +23,7 @@ var binaryUnits = []struct {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (b *Bytes) UnmarshalText(text []byte) error {
-	n, err := units.ParseSize(string(text))
+	n, err := usertext.ParseSize(string(text))
 	*b = Bytes(n)
 	return err
 }
@@ -86,7 +86,7 @@ func (d *Delay) UnmarshalText(text []byte) error {
 		*d = Delay{}
 		return nil
 	}
-	duration, err := units.ParseDuration(string(text))
+	duration, err := usertext.ParseDuration(string(text))
 	if err != nil {
 		return fmt.Errorf("%.40q is not a delay; use auto, or a duration such as 8s", text)
 	}

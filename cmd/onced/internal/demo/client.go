@@ -13,8 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced/internal/provider"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // The gateways of the demo read the tenant from AccountHeader. All requests belong to Account.
@@ -68,8 +67,8 @@ func (c *customers) run(ctx context.Context, w *workload, progress func(done int
 	for i := range first {
 		first[i] = make(chan struct{})
 	}
-	options := load.Options{Callers: c.callers, Count: len(w.requests), Progress: progress}
-	load.Run(ctx, options, func(ctx context.Context, _, i int) error {
+	options := harness.LoadOptions{Callers: c.callers, Count: len(w.requests), Progress: progress}
+	harness.RunLoad(ctx, options, func(ctx context.Context, _, i int) error {
 		if i == len(w.requests)/2 {
 			halfway()
 		}
@@ -93,7 +92,7 @@ func (c *customers) run(ctx context.Context, w *workload, progress func(done int
 
 // send repeats a request for as long as the responses advise it (spec §5.12). It takes the URLs in turn,
 // starting with number i.
-func (c *customers) send(ctx context.Context, i int, key string, o provider.Order, loss loss, sent func()) result {
+func (c *customers) send(ctx context.Context, i int, key string, o harness.Order, loss loss, sent func()) result {
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
 	for ; ; i++ {
@@ -113,7 +112,7 @@ func (c *customers) send(ctx context.Context, i int, key string, o provider.Orde
 				return result{failure: failure}
 			}
 		}
-		if load.Sleep(ctx, delay) != nil {
+		if harness.Sleep(ctx, delay) != nil {
 			return result{failure: failure}
 		}
 	}
@@ -128,7 +127,7 @@ type problem struct {
 
 // post sends one request, and calls sent when the request has been written. If the client is to
 // lose the response, post does not read it.
-func (c *customers) post(ctx context.Context, url, key string, o provider.Order, loss loss, sent func()) (result, *problem, error) {
+func (c *customers) post(ctx context.Context, url, key string, o harness.Order, loss loss, sent func()) (result, *problem, error) {
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { sent() }})
 	body, err := json.Marshal(o)
 	if err != nil {
@@ -177,7 +176,7 @@ func (c *customers) sendAndHangUp(r *http.Request) error {
 	if err := r.Write(conn); err != nil {
 		return err
 	}
-	return load.Sleep(r.Context(), c.charge/2)
+	return harness.Sleep(r.Context(), c.charge/2)
 }
 
 // newProblem reads a problem document. An error without one says nothing about the outcome, so the

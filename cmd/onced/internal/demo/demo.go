@@ -13,10 +13,8 @@ import (
 	"time"
 
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/internal/provider"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // Options configure the demo.
@@ -60,9 +58,9 @@ type demo struct {
 	Options
 	dir      string
 	out      io.Writer
-	progress *progress.Bar
-	provider *provider.Provider // behind the gateways
-	cluster  *nodes.Cluster
+	progress *terminal.Bar
+	provider *harness.Provider // behind the gateways
+	cluster  *harness.Cluster
 }
 
 // Run runs the demo. It writes the report to out and its progress to status. Before it returns, it
@@ -72,8 +70,8 @@ func Run(ctx context.Context, o Options, out, status io.Writer) (err error) {
 	if err != nil {
 		return fmt.Errorf("creating a directory for the nodes: %w", err)
 	}
-	d := &demo{Options: o, dir: dir, out: out, progress: progress.New(status)}
-	if d.provider, err = provider.New("127.0.0.1:0", o.Charge); err != nil {
+	d := &demo{Options: o, dir: dir, out: out, progress: terminal.NewBar(status)}
+	if d.provider, err = harness.NewProvider("127.0.0.1:0", o.Charge); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer d.provider.Close()
@@ -87,11 +85,11 @@ func Run(ctx context.Context, o Options, out, status io.Writer) (err error) {
 }
 
 // newCluster creates three nodes, each with a gateway in front of the provider.
-func (d *demo) newCluster() (*nodes.Cluster, error) {
-	return nodes.New(nodes.Options{Binary: d.Binary, Dir: d.dir, Count: 3, Configure: func(n *nodes.Node) {
-		n.Settings["gateway"] = nodes.Settings{
+func (d *demo) newCluster() (*harness.Cluster, error) {
+	return harness.NewCluster(harness.ClusterOptions{Binary: d.Binary, Dir: d.dir, Count: 3, Configure: func(n *harness.Node) {
+		n.Settings["gateway"] = harness.Settings{
 			"service": "payments", "addr": n.Gateway, "upstream": d.provider.URL(), "account": "header:" + AccountHeader,
-			"routes": []nodes.Settings{{
+			"routes": []harness.Settings{{
 				"match": "POST /charge", "key": "required", "wait": "1s", "lookup": "GET /charges/{key}",
 				// Short, so that a payment whose gateway was killed is settled during the demo.
 				"lease": "3s", "timeout": (d.Charge + 5*time.Second).String(), "lookup_after": (d.Charge + time.Second).String(),
@@ -142,7 +140,7 @@ func (d *demo) waitReady(ctx context.Context) error {
 
 // withoutOnced sends the workload directly to a provider.
 func (d *demo) withoutOnced(ctx context.Context, r *report) error {
-	direct, err := provider.New("127.0.0.1:0", d.Charge)
+	direct, err := harness.NewProvider("127.0.0.1:0", d.Charge)
 	if err != nil {
 		return err
 	}
@@ -220,7 +218,7 @@ func (d *demo) killLeader(ctx context.Context, r *report) error {
 	}
 	r.killed, r.next, r.failover = leader.Name, next.Name, time.Since(start)
 	d.progress.Printf("%s took over after %.1f s", next.Name, r.failover.Seconds())
-	if err := load.Sleep(ctx, downtime-time.Since(start)); err != nil {
+	if err := harness.Sleep(ctx, downtime-time.Since(start)); err != nil {
 		return err
 	}
 	if err := leader.Start(); err != nil {

@@ -13,8 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/histogram"
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 )
 
 func TestWorkload(t *testing.T) {
@@ -73,7 +72,7 @@ func TestRetries(t *testing.T) {
 			var n atomic.Int64
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.responses[n.Add(1)-1](w, r) }))
 			defer server.Close()
-			got := newCustomers([]string{server.URL}, Options{Concurrency: 1}).send(t.Context(), 0, "k", provider.Order{}, notLost, func() {})
+			got := newCustomers([]string{server.URL}, Options{Concurrency: 1}).send(t.Context(), 0, "k", harness.Order{}, notLost, func() {})
 			if got.failure != c.failure || (got.response == nil) != (c.failure != "") || int(n.Load()) != len(c.responses) {
 				t.Errorf("%+v after %d requests", got, n.Load())
 			}
@@ -91,7 +90,7 @@ func TestRetryAfter(t *testing.T) {
 // TestProviderChargesEveryRequest sends a workload directly to the provider. Every repeat is a
 // second charge.
 func TestProviderChargesEveryRequest(t *testing.T) {
-	p, err := provider.New("127.0.0.1:0", time.Millisecond)
+	p, err := harness.NewProvider("127.0.0.1:0", time.Millisecond)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +98,7 @@ func TestProviderChargesEveryRequest(t *testing.T) {
 	w := newWorkload(60, 40, "k")
 	newCustomers([]string{p.URL()}, Options{Concurrency: 8}).run(t.Context(), &w, nil, func() {})
 	local := p.Ledger()
-	remote, err := provider.ReadLedger(t.Context(), p.URL())
+	remote, err := harness.ReadLedger(t.Context(), p.URL())
 	if err != nil || local.ChargedTwice() != 40 || local.Total() != 100 || !cmp.Equal(local, remote) {
 		t.Errorf("%d charges, %d charged twice, %v", local.Total(), local.ChargedTwice(), err)
 	}
@@ -153,7 +152,7 @@ func (r records) Get(_ context.Context, get onced.GetRequest) (onced.Record, err
 func TestVerify(t *testing.T) {
 	completed := func(w *workload, charge string) onced.Record {
 		return onced.Record{State: onced.StateCompleted, Response: &onced.Response{
-			Status: 201, Headers: []onced.Header{{Name: "location", Value: "/charges/" + charge}}, Body: provider.ChargeBody(charge, w.order(0)),
+			Status: 201, Headers: []onced.Header{{Name: "location", Value: "/charges/" + charge}}, Body: harness.ChargeBody(charge, w.order(0)),
 		}}
 	}
 	for _, c := range []struct {
@@ -176,13 +175,13 @@ func TestVerify(t *testing.T) {
 			w := newWorkload(1, 0, "k")
 			r := result{failure: "timeout"}
 			if c.client != "" {
-				r = result{response: &response{201, "/charges/" + c.client, string(provider.ChargeBody(c.client, w.order(0)))}}
+				r = result{response: &response{201, "/charges/" + c.client, string(harness.ChargeBody(c.client, w.order(0)))}}
 			}
 			cluster := records{byKey: map[onced.Key]onced.Record{}}
 			if record, ok := c.record(&w); ok {
 				cluster.byKey[onced.Key(w.key(0))] = record
 			}
-			f := verify(t.Context(), &w, []result{r}, &provider.Ledger{Charges: map[string][]string{w.key(0): c.charges}}, cluster, 1)
+			f := verify(t.Context(), &w, []result{r}, &harness.Ledger{Charges: map[string][]string{w.key(0): c.charges}}, cluster, 1)
 			if all := strings.Join(f.errors, "\n"); !strings.Contains(all, c.want) || c.want == "" && all != "" {
 				t.Errorf("errors %q, want %q", all, c.want)
 			}
@@ -191,8 +190,8 @@ func TestVerify(t *testing.T) {
 }
 
 func TestReport(t *testing.T) {
-	latency := func(ms int) *histogram.Histogram {
-		h := new(histogram.Histogram)
+	latency := func(ms int) *harness.Histogram {
+		h := new(harness.Histogram)
 		h.Add(time.Duration(ms) * time.Millisecond)
 		return h
 	}

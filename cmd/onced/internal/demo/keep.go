@@ -9,8 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 const (
@@ -57,7 +56,7 @@ func (d *demo) pay(ctx context.Context) {
 	w := workload{prefix: fmt.Sprintf("live-%x", time.Now().UnixMilli())}
 	customers := newCustomers(d.cluster.Gateways(), d.Options)
 	defer customers.http.CloseIdleConnections()
-	load.Run(ctx, load.Options{Callers: d.Concurrency, Count: math.MaxInt, Rate: keptRate}, func(ctx context.Context, _, i int) error {
+	harness.RunLoad(ctx, harness.LoadOptions{Callers: d.Concurrency, Count: math.MaxInt, Rate: keptRate}, func(ctx context.Context, _, i int) error {
 		number := i
 		if i%3 == 2 {
 			number -= 2
@@ -74,8 +73,8 @@ func (d *demo) pay(ctx context.Context) {
 
 // reportLeaders prints a line for each new leader, with the command that kills it.
 func (d *demo) reportLeaders(ctx context.Context) {
-	var last *nodes.Node
-	for load.Sleep(ctx, 200*time.Millisecond) == nil {
+	var last *harness.Node
+	for harness.Sleep(ctx, 200*time.Millisecond) == nil {
 		if leader := d.cluster.Leader(ctx); leader != nil && leader != last {
 			d.event("%s is the leader. To kill it, run: kill -9 %d", leader.Name, leader.PID())
 			last = leader
@@ -84,7 +83,7 @@ func (d *demo) reportLeaders(ctx context.Context) {
 }
 
 // restart restarts a node each time its process ends.
-func (d *demo) restart(ctx context.Context, n *nodes.Node) {
+func (d *demo) restart(ctx context.Context, n *harness.Node) {
 	for {
 		select {
 		case <-n.Done():
@@ -92,7 +91,7 @@ func (d *demo) restart(ctx context.Context, n *nodes.Node) {
 			return
 		}
 		d.event("%s stopped (%v) and restarts in %.0f seconds", n.Name, n.Err(), keptDowntime.Seconds())
-		if load.Sleep(ctx, keptDowntime) != nil {
+		if harness.Sleep(ctx, keptDowntime) != nil {
 			return
 		}
 		err := n.Start()

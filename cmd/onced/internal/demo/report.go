@@ -8,22 +8,19 @@ import (
 	"time"
 
 	"github.com/onced/onced/console"
-	"github.com/onced/onced/internal/histogram"
-	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/internal/provider"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // column contains the results of one run of the workload.
 type column struct {
 	charges, chargedTwice int
-	first, repeat         *histogram.Histogram // latencies under load
-	idle                  time.Duration        // median latency without load; 0 if it could not be measured
+	first, repeat         *harness.Histogram // latencies under load
+	idle                  time.Duration      // median latency without load; 0 if it could not be measured
 }
 
-func newColumn(w *workload, results []result, l *provider.Ledger) column {
-	c := column{charges: l.Total(), chargedTwice: l.ChargedTwice(), first: new(histogram.Histogram), repeat: new(histogram.Histogram)}
+func newColumn(w *workload, results []result, l *harness.Ledger) column {
+	c := column{charges: l.Total(), chargedTwice: l.ChargedTwice(), first: new(harness.Histogram), repeat: new(harness.Histogram)}
 	for i, r := range results {
 		switch {
 		case r.response == nil:
@@ -149,7 +146,7 @@ and does not charge the customers again. According to the provider,
 }
 
 // keepText explains how to use the cluster that keeps running.
-func keepText(c *nodes.Cluster, dir string) string {
+func keepText(c *harness.Cluster, dir string) string {
 	consoles := ""
 	for _, url := range c.URLs() {
 		consoles += "  " + url + console.Path + "\n"
@@ -181,20 +178,20 @@ Settings, data, and logs of the nodes: %s
 `, keptRate, consoles, lostRefund, keptDowntime.Seconds(), c.Gateways()[0], AccountHeader, Account, c.Gateways()[1], c.URLs()[0], Account, c.URLs()[0], dir)
 }
 
-func thousands(n int) string { return progress.Thousands(n) }
+func thousands(n int) string { return terminal.Thousands(n) }
 
-func latencies(h *histogram.Histogram) string {
+func latencies(h *harness.Histogram) string {
 	if h.Count() == 0 {
 		return "-"
 	}
-	ms := func(q float64) string { return load.Milliseconds(float64(h.Quantile(q).Microseconds()) / 1000) }
+	ms := func(q float64) string { return harness.Milliseconds(float64(h.Quantile(q).Microseconds()) / 1000) }
 	return strings.TrimSuffix(ms(0.5), " ms") + " / " + ms(0.99)
 }
 
 // style colors the conclusion on a terminal.
 type style struct{ color bool }
 
-func newStyle(w io.Writer) style { return style{progress.SupportsColor(w)} }
+func newStyle(w io.Writer) style { return style{terminal.SupportsColor(w)} }
 
 func (s style) good(text string) string { return s.paint("1;32", text) }
 func (s style) bad(text string) string  { return s.paint("1;31", text) }

@@ -7,8 +7,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/provider"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // findings is the result of verify.
@@ -25,9 +24,9 @@ func (f *findings) add(format string, args ...any) {
 func (f *findings) unknown() int { return f.unknownCharged + f.unknownNotCharged }
 
 // verify compares what the clients received and what the cluster stored with the provider's ledger.
-func verify(ctx context.Context, w *workload, results []result, l *provider.Ledger, cluster onced.Keeper, callers int) *findings {
+func verify(ctx context.Context, w *workload, results []result, l *harness.Ledger, cluster onced.Keeper, callers int) *findings {
 	records, errs := make([]onced.Record, w.orders), make([]error, w.orders)
-	load.Run(ctx, load.Options{Callers: callers, Count: w.orders}, func(ctx context.Context, _, i int) error {
+	harness.RunLoad(ctx, harness.LoadOptions{Callers: callers, Count: w.orders}, func(ctx context.Context, _, i int) error {
 		records[i], errs[i] = cluster.Get(ctx, onced.GetRequest{ID: onced.ID{Tenant: Account, Key: onced.Key(w.key(i))}})
 		return nil
 	})
@@ -76,13 +75,13 @@ func storedResponse(r *onced.Response) response {
 }
 
 // compare verifies that got is the provider's response to the only charge for an order.
-func (f *findings) compare(w *workload, order int, l *provider.Ledger, owner string, got response) {
+func (f *findings) compare(w *workload, order int, l *harness.Ledger, owner string, got response) {
 	charges := l.Charges[w.key(order)]
 	if len(charges) == 0 {
 		f.add("%s was never charged, but %s has a response: %q", w.key(order), owner, got.body)
 		return
 	}
-	want := response{http.StatusCreated, "/charges/" + charges[0], string(provider.ChargeBody(charges[0], w.order(order)))}
+	want := response{http.StatusCreated, "/charges/" + charges[0], string(harness.ChargeBody(charges[0], w.order(order)))}
 	if got != want {
 		f.add("%s: %s has the response %+v instead of %+v", w.key(order), owner, got, want)
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
-	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/internal/harness"
 )
 
 // workload is the list of requests that the customers send. It depends only on the options.
@@ -60,6 +60,6 @@ func newWorkload(orders, repeats int, prefix string) workload {
 // key returns the idempotency key of an order.
 func (w *workload) key(i int) string { return fmt.Sprintf("%s-%06d", w.prefix, i) }
 
-func (w *workload) order(i int) provider.Order {
-	return provider.Order{Order: fmt.Sprintf("order-%06d", i), Amount: 100 + i%9900}
+func (w *workload) order(i int) harness.Order {
+	return harness.Order{Order: fmt.Sprintf("order-%06d", i), Amount: 100 + i%9900}
 }

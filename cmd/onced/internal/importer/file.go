@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // File is the text of a source, from a file or a pipe. A position is the number of a line with the digest of the text up
@@ -67,7 +67,7 @@ func newStream(ctx context.Context, source io.ReadCloser) *File {
 }
 
 func newFile(source io.ReadCloser, version string, done func() float64) *File {
-	return &File{text: bufio.NewReaderSize(textfile.NewReader(source), 64<<10), close: source.Close, version: version, done: done, digest: sha256.New()}
+	return &File{text: bufio.NewReaderSize(usertext.NewReader(source), 64<<10), close: source.Close, version: version, done: done, digest: sha256.New()}
 }
 
 // Version implements Source.
@@ -157,7 +157,7 @@ func (f *File) readPages(position string, handle func(Page) error, next func() (
 func lineName(number int) string { return "line " + strconv.Itoa(number) }
 
 // mark is the byte order mark. Files that were joined have it at the start of later lines.
-const mark = textfile.Mark
+const mark = usertext.Mark
 
 // content returns a line without a mark and outer spaces. It is empty for a comment.
 func content(line []byte) []byte {

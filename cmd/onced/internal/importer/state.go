@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onced/onced/internal/frozen"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // State is the progress of an import.
@@ -26,12 +26,12 @@ type State struct {
 // NewState returns the state of an import that starts at the beginning. identity contains everything that determines
 // what is imported, and where to.
 func NewState(file string, identity ...string) *State {
-	return &State{file: file, StartedAt: time.Now(), Digest: fmt.Sprintf("%x", sha256.Sum256([]byte(frozen.Sprintf("%q", identity))))}
+	return &State{file: file, StartedAt: time.Now(), Digest: fmt.Sprintf("%x", sha256.Sum256([]byte(stored.Sprintf("%q", identity))))}
 }
 
 // Load replaces s with the state in its file. It returns an error if that belongs to another import.
 func (s *State) Load() error {
-	data, err := textfile.Read(s.file)
+	data, err := usertext.Read(s.file)
 	if err != nil {
 		return err
 	}

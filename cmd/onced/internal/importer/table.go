@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/timestamp"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Table converts the rows of a table, from PostgreSQL or from CSV.
@@ -64,11 +64,11 @@ func (t *Table) convert(e *Entry, r row) (err error) {
 			}
 		}
 	}
-	if e.Item.CreatedAt, err = r.instant("created_at", timestamp.ParseEvent); err != nil {
+	if e.Item.CreatedAt, err = r.instant("created_at", usertext.ParseEventTime); err != nil {
 		return err
 	}
-	e.Item.ExpiresAt, err = r.instant("expires_at", timestamp.ParseExpiry)
-	if e.Item.ExpiresAt == timestamp.Never && t.Target.Retention != 0 {
+	e.Item.ExpiresAt, err = r.instant("expires_at", usertext.ParseExpiry)
+	if e.Item.ExpiresAt == usertext.Never && t.Target.Retention != 0 {
 		e.Item.ExpiresAt = 0
 	}
 	return err

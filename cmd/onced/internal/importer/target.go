@@ -9,8 +9,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/derived"
-	"github.com/onced/onced/internal/methods"
+	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Route is the route of all records from Redis, PostgreSQL, and CSV, so that operators can select them.
@@ -75,7 +75,7 @@ func checkMethod(method string) error {
 	if method == "" {
 		return nil
 	}
-	return methods.Check(method[:min(len(method), maxLength)])
+	return protect.CheckMethod(method[:min(len(method), maxLength)])
 }
 
 func placeInMiddleware(item *onced.Item, r Request) (err error) {
@@ -96,12 +96,12 @@ func placeInMiddleware(item *onced.Item, r Request) (err error) {
 // keyOfFunction returns the key for the ID that the application's function returns.
 func keyOfFunction(id string) (onced.Key, error) {
 	switch {
-	case id == "" || derived.IsPlaceholder(id):
+	case id == "" || stored.IsPlaceholder(id):
 		return "", errors.New("the middleware would refuse the retry: the key is empty or a placeholder")
-	case derived.Is(onced.Key(id)):
+	case stored.IsDerived(onced.Key(id)):
 		return "", errors.New("the key could be an ID, or already derived from one; derive it yourself, and use onced import jsonl")
 	}
-	return derived.Plain(id), onced.CheckStoredText("key", id)
+	return stored.PlainID(id), onced.CheckStoredText("key", id)
 }
 
 func (t Target) placeInGateway(e *Entry, r Request, columns row) error {

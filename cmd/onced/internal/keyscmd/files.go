@@ -14,7 +14,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/coding"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -28,7 +28,7 @@ const (
 
 // readResponse reads the file of --response.
 func readResponse(path string) (*onced.Response, error) {
-	text, err := textfile.Read(path)
+	text, err := usertext.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 	if strings.Contains(c.Body, "\ufffd") { // The parser of the flags has replaced them.
 		return nil, errors.New("--body: the text has bytes that are not UTF-8; for the content of a file, use --body-file")
 	}
-	if strings.HasPrefix(c.Body, textfile.Mark) && coding.IsJSON(h) {
+	if strings.HasPrefix(c.Body, usertext.Mark) && coding.IsJSON(h) {
 		return nil, errors.New("--body: the text begins with a byte order mark, which clients cannot parse; for the content of a file, use --body-file")
 	}
 	return []byte(c.Body), checkJSON("--body", "the text, whose quotes a shell may have removed,", c.sampleBody([]byte(c.Body)), h)
@@ -103,7 +103,7 @@ func readList(stdin io.Reader, name string) (onced.ListResult, error) {
 		defer file.Close()
 		source = file
 	}
-	text, err := io.ReadAll(io.LimitReader(textfile.NewReader(source), maxListBytes+1))
+	text, err := io.ReadAll(io.LimitReader(usertext.NewReader(source), maxListBytes+1))
 	switch {
 	case err != nil:
 		return onced.ListResult{}, fmt.Errorf("%s: %w", name, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/timestamp"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // This file lists the keys that did not run according to a report. The operator will release them, so any doubt keeps a
@@ -106,8 +106,8 @@ func (p *report) readPeriod() error {
 		return nil
 	}
 	first, last, _ := strings.Cut(p.Covers, ",")
-	start, startErr := timestamp.ParseExpiry(first)
-	end, endErr := timestamp.ParseExpiry(last)
+	start, startErr := usertext.ParseExpiry(first)
+	end, endErr := usertext.ParseExpiry(last)
 	if startErr != nil || endErr != nil || start >= end {
 		return errors.New("expected two ascending times with their zones, such as 2027-01-31 15:40 UTC")
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/stored"
 )
 
 // TestReportDecisions has two unknown keys, 7 and b, for the orders A and B, and two successes, old and new, from before
@@ -67,7 +67,7 @@ func TestReportDecisions(t *testing.T) {
 		{"tenant in the row", "ann:7,paid,1", "[7] [7] [] <nil>", func(c flags, b record) {
 			b.Key, b.Tenant, c.By = "7", "bob", []string{"ref={tenant}:{key}"}
 		}},
-		{"plain ID", "e1,paid,1", "] [7] [] <nil>", func(_ flags, b record) { b.Key, b.Scope = derived.Key(`"e1"`), "body:/id" }},
+		{"plain ID", "e1,paid,1", "] [7] [] <nil>", func(_ flags, b record) { b.Key, b.Scope = stored.DerivedKey(`"e1"`), "body:/id" }},
 		{"completed", "b,paid,1", "[] [7] [] <nil>", func(_ flags, b record) { b.State = onced.StateCompleted }},
 		{"earlier payment", "A,paid,1", ambiguous, sameOrder},
 		{"earlier decline", "A,paid,1", withheld, func(c flags, b record) { sameOrder(c, b); b.Declined = true }},

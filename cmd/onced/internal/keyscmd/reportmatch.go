@@ -10,16 +10,15 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/derived"
-	"github.com/onced/onced/internal/plainid"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // This file finds the record that each row of a report means.
 
 // findRecords compares the rows with all records, because a row can belong to a key that is completed or not selected.
 func (p *report) findRecords(k cli.KeyClient) error {
-	bar, read := progress.New(p.app.Stderr), 0
+	bar, read := terminal.NewBar(p.app.Stderr), 0
 	bar.Begin("comparing", "keys")
 	defer bar.Finish()
 	request := onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit}
@@ -31,7 +30,7 @@ func (p *report) findRecords(k cli.KeyClient) error {
 		p.compare(page.Records)
 		request.Cursor = page.NextCursor
 		read += len(page.Records)
-		bar.Show(0, progress.Thousands(read)+" keys") // The total is not known.
+		bar.Show(0, terminal.Thousands(read)+" keys") // The total is not known.
 	}
 	return nil
 }
@@ -82,8 +81,8 @@ func (p *report) ids(r onced.Record, spell func(string) string) (ids []string) {
 
 // plainKey returns the ID from which a gateway has derived a key, or else the key.
 func plainKey(r onced.Record) string {
-	texts, ok := derived.Texts(r.Key)
-	if !ok || !plainid.NamesSource(r.Scope) {
+	texts, ok := stored.DerivedTexts(r.Key)
+	if !ok || !stored.NamesSource(r.Scope) {
 		return string(r.Key)
 	}
 	for i, text := range texts {

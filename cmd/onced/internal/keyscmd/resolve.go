@@ -17,8 +17,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type keysResolve struct {
@@ -378,7 +378,7 @@ func (c *keysResolve) review(a *cli.App, records []onced.Record) error {
 	t := cli.NewTable(a.Stdout)
 	fmt.Fprintf(t, "\n%s of %s:\n", english.Plural(len(records), "unknown key", ""), english.Plural(len(tenants), "tenant", ""))
 	for _, route := range slices.Sorted(maps.Keys(byRoute)) {
-		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(route), progress.Thousands(byRoute[route]))
+		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(route), terminal.Thousands(byRoute[route]))
 	}
 	return t.Flush()
 }
@@ -407,12 +407,12 @@ type settlement struct {
 
 	verb string // settle or resume
 	mu   sync.Mutex
-	bar  *progress.Bar
+	bar  *terminal.Bar
 }
 
 // settle settles the records that still have the same token.
 func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, request onced.ResolveRequest, records []onced.Record) error {
-	s := &settlement{verb: "settle", bar: progress.New(a.Stderr)}
+	s := &settlement{verb: "settle", bar: terminal.NewBar(a.Stderr)}
 	doing, done := "settling", "settled"
 	if request.Resume {
 		s.verb, doing, done = "resume", "resuming", "resumed"
@@ -443,7 +443,7 @@ func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, r
 		}
 	} else {
 		fmt.Fprintf(a.Stdout, "\n%s %s, %s changed in the meantime, %s failed\n",
-			progress.Thousands(s.Settled), done, progress.Thousands(s.Changed), progress.Thousands(s.Failed))
+			terminal.Thousands(s.Settled), done, terminal.Thousands(s.Changed), terminal.Thousands(s.Failed))
 	}
 	if s.Failed > 0 {
 		return fmt.Errorf("%s could not be %s; fix the errors above, and run the command again", english.Plural(s.Failed, "key", ""), done)

@@ -17,8 +17,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/plainid"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -130,10 +130,10 @@ func (s *keySearch) findDecided(ctx context.Context, k cli.KeyClient) {
 		return
 	}
 	page, _ := k.ListDecisions(ctx, onced.ListDecisionsRequest{AllTenants: !k.Limits().OneTenant, Limit: onced.MaxListLimit})
-	matcher := plainid.New(s.Key)
+	matcher := stored.NewIDMatcher(s.Key)
 	for _, d := range page.Decisions {
 		listed := slices.ContainsFunc(s.matches, func(r onced.Record) bool { return r.ID == d.ID })
-		if plainid.NamesSource(d.Scope) && matcher.Matches(d.ID) && !listed && len(s.matches) < maxMatches {
+		if stored.NamesSource(d.Scope) && matcher.Matches(d.ID) && !listed && len(s.matches) < maxMatches {
 			s.matches = append(s.matches, onced.Record{ID: d.ID})
 		}
 	}
@@ -147,7 +147,7 @@ func (s *keySearch) only() (onced.ID, bool) {
 	}
 	id := s.matches[0].ID
 	scope, tenant := s.scope(), s.flags.Tenant
-	return id, !s.elsewhere || plainid.NamesSource(id.Scope) && (scope == nil || *scope == id.Scope) && (tenant == "" || tenant == id.Tenant)
+	return id, !s.elsewhere || stored.NamesSource(id.Scope) && (scope == nil || *scope == id.Scope) && (tenant == "" || tenant == id.Tenant)
 }
 
 // notFound returns the error for a search that found no single record. It prints a command for each match.

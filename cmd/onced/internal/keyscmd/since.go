@@ -11,8 +11,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/incident"
-	"github.com/onced/onced/internal/timestamp"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // This file tells the keys of one incident from those of an earlier one. It goes by the first use of a key, because a retry,
@@ -27,8 +26,8 @@ type sinceFlag struct{ at onced.Instant }
 // UnmarshalText reads a duration or a time. A time needs its zone, because a guess could add hours to the selection.
 func (s *sinceFlag) UnmarshalText(text []byte) error {
 	now := onced.InstantOf(time.Now())
-	at, err := timestamp.ParseExpiry(string(text))
-	if age, notDuration := units.ParseDuration(string(text)); notDuration == nil {
+	at, err := usertext.ParseExpiry(string(text))
+	if age, notDuration := usertext.ParseDuration(string(text)); notDuration == nil {
 		at, err = now.Add(-age), nil
 	}
 	switch {

@@ -10,15 +10,15 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Notes and events are completed internal records of a tenant of their own, so they are never running or unknown, and
 // count toward no user's quota. They are written by an import, which stores several records in one command, keeps a record
 // that already exists, and has no limit on retention.
 const (
-	tenant         = notes.NotificationTenant
+	tenant         = stored.NotificationTenant
 	notePrefix     = "open/"     // followed by the incident
 	outboxPrefix   = "outbox/"   // followed by the ID of the event
 	reportedPrefix = "reported/" // followed by the incident of an order
@@ -31,7 +31,7 @@ func internalID(key string) onced.ID {
 
 // labelsOf returns the labels for the items about a record.
 func labelsOf(r onced.Record) []onced.Header {
-	return notes.LabelHeaders(r.Subject.Erased(fsm.LabelPrefix))
+	return stored.LabelHeaders(r.Subject.Erased(fsm.LabelPrefix))
 }
 
 // item returns an internal record that contains v as JSON.

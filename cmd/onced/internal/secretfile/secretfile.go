@@ -25,7 +25,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 const (
@@ -47,9 +47,9 @@ var (
 // File is the content of a file.
 type File struct {
 	// Cluster contains the secrets for the connections between the nodes, newest first. There are two during a rotation.
-	Cluster []textfile.Secret
+	Cluster []usertext.Secret
 	// Gateway is the secret for fingerprints and accounts. No rotation changes it.
-	Gateway textfile.Secret
+	Gateway usertext.Secret
 
 	cluster [][]byte // each secret as the content of a plain file
 	gateway []byte
@@ -57,7 +57,7 @@ type File struct {
 
 // Read reads a file. Its errors do not quote the content.
 func Read(path string) (File, error) {
-	content, err := textfile.ReadBytes(path, maxSize)
+	content, err := usertext.ReadBytes(path, maxSize)
 	if err != nil {
 		return File{}, err
 	}
@@ -70,8 +70,8 @@ func Read(path string) (File, error) {
 
 // Parse returns the secrets in the content of a file.
 func Parse(content []byte) (File, error) {
-	text, err := textfile.DecodeSecrets(content)
-	lines := textfile.Lines(text)
+	text, err := usertext.DecodeSecrets(content)
+	lines := usertext.Lines(text)
 	if err == nil && slices.ContainsFunc(lines, headerOf.MatchString) {
 		return parseList(lines)
 	}
@@ -82,9 +82,9 @@ func Parse(content []byte) (File, error) {
 }
 
 func newFile(cluster [][]byte, gateway []byte) File {
-	f := File{Gateway: textfile.ParseSecret(gateway), cluster: cluster, gateway: gateway}
+	f := File{Gateway: usertext.ParseSecret(gateway), cluster: cluster, gateway: gateway}
 	for _, content := range cluster {
-		f.Cluster = append(f.Cluster, textfile.ParseSecret(content))
+		f.Cluster = append(f.Cluster, usertext.ParseSecret(content))
 	}
 	return f
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 const secret = "5c1f0b6e9d3a4782b1e6c09f7a2d8354"
@@ -18,9 +18,9 @@ func TestRotationKeepsEveryReading(t *testing.T) {
 		secret + "\n", secret + "\r\n", "\ufeff" + secret, "# production\n" + secret + " # 2026\n", secret + "\n" + secret + "\n",
 		"\xff\xfe5\x00c\x001\x00\r\x00\n\x00", "\x00\x01\xfe random bytes\n\x80", "#" + secret, "base64:" + secret, "cluster " + secret + "\ngateway " + secret,
 	} {
-		want := textfile.ParseSecret([]byte(content))
+		want := usertext.ParseSecret([]byte(content))
 		f, err := Parse([]byte(content))
-		if err != nil || !reflect.DeepEqual(f.Cluster, []textfile.Secret{want}) || !reflect.DeepEqual(f.Gateway, want) {
+		if err != nil || !reflect.DeepEqual(f.Cluster, []usertext.Secret{want}) || !reflect.DeepEqual(f.Gateway, want) {
 			t.Fatalf("%q: got %q, %v", content, f, err)
 		}
 		for range 2 {
@@ -30,7 +30,7 @@ func TestRotationKeepsEveryReading(t *testing.T) {
 			}
 			next := f.Cluster[0]
 			f, err = Parse([]byte("\ufeff" + strings.ReplaceAll(string(f.WithoutOld().Format()), "\n", " \r\n")))
-			if err != nil || !reflect.DeepEqual(f.Cluster, []textfile.Secret{next}) || reflect.DeepEqual(next, old) || !reflect.DeepEqual(f.Gateway, want) {
+			if err != nil || !reflect.DeepEqual(f.Cluster, []usertext.Secret{next}) || reflect.DeepEqual(next, old) || !reflect.DeepEqual(f.Gateway, want) {
 				t.Fatalf("%q, without the old secret: got %q, %v", content, f, err)
 			}
 		}

@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/disk"
 )
 
 // Replace writes f over an existing file, and keeps its owner and permissions. A crash or a concurrent reload finds either
@@ -19,7 +19,7 @@ func (f File) Replace(path string) error {
 	if err != nil {
 		return err
 	}
-	return durable.ReplaceFile(path, f.Format(), func(next *os.File) error {
+	return disk.ReplaceFile(path, f.Format(), func(next *os.File) error {
 		return errors.Join(copyOwner(next, old), next.Chmod(old.Mode().Perm()))
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // listenAt opens the port of a setting.
@@ -20,7 +20,7 @@ func (l *listeners) listenAt(setting, addr string) (net.Listener, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", setting, oserr.Explain(err))
+		return nil, fmt.Errorf("%s: %w", setting, disk.Explain(err))
 	}
 	return listener, nil
 }
@@ -52,7 +52,7 @@ func (l *loggedListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil && !errors.Is(err, net.ErrClosed) && time.Now().After(l.nextLog) {
 		l.nextLog = time.Now().Add(10 * time.Second)
-		l.log.Error("cannot accept connections", "error", oserr.Explain(err))
+		l.log.Error("cannot accept connections", "error", disk.Explain(err))
 	}
 	return conn, err
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/cmd/onced/internal/resources"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/tokens"
@@ -67,7 +66,7 @@ func describeCertificate(setting string, c *x509.Certificate) onced.Certificate 
 // inspect returns the settings and resources for onced doctor. The node can call it before start returns.
 func (s *nodeServer) inspect() (map[string]string, onced.Resources) {
 	if !s.serving.Load() {
-		return nil, resources.Read()
+		return nil, readResources()
 	}
 	var routes *gateway.Config
 	if s.gateway != nil {
@@ -82,7 +81,7 @@ func (s *nodeServer) inspect() (map[string]string, onced.Resources) {
 	if reloaded := s.encryptionKeys.Load(); reloaded != nil {
 		settings.EncryptionKeys = *reloaded
 	}
-	return settings.Shared(routes, table), resources.Read()
+	return settings.Shared(routes, table), readResources()
 }
 
 // publicURL returns the base URL of the API. If the API listens on all addresses, the URL contains the

@@ -27,8 +27,8 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/tracing"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/metrics"
-	"github.com/onced/onced/internal/oserr"
 )
 
 // backend is what differs between a node and a standalone gateway. The life cycle calls the methods in about this
@@ -108,7 +108,7 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 	}()
 
 	if err := c.backend.readCredentials(); err != nil {
-		return cli.Refuse(oserr.Explain(err))
+		return cli.Refuse(disk.Explain(err))
 	}
 	if err := c.startTracing(ctx, p.tracing); err != nil {
 		return cli.Refuse(err)
@@ -127,7 +127,7 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 		err = c.openGateway(*p.routes, c.backend.gatewayDeps())
 	}
 	if err != nil {
-		return errors.Join(cli.Refuse(oserr.Explain(err)), c.closeBackend(ctx))
+		return errors.Join(cli.Refuse(disk.Explain(err)), c.closeBackend(ctx))
 	}
 	if c.gateway != nil {
 		c.registry.MustRegister(metrics.GatewayCounts(c.gateway.TotalCounts))

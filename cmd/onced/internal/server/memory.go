@@ -11,7 +11,6 @@ import (
 	"syscall"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/cmd/onced/internal/resources"
 )
 
 // LimitMemory makes the garbage collector work harder before the process reaches the memory limit of its container, its
@@ -23,7 +22,7 @@ func LimitMemory() {
 	}
 	// The rest is for the program itself. For ulimit -d, the gaps in the heap count too.
 	limit := min(math.MaxInt64, dataLimit()/8*5)
-	if physical := resources.Read().MaxMemoryBytes; physical > 0 {
+	if physical := readResources().MaxMemoryBytes; physical > 0 {
 		limit = min(limit, physical/4*3)
 	}
 	debug.SetMemoryLimit(int64(limit))
@@ -55,7 +54,7 @@ func setPace(struct{}) {
 // usableMemory returns the lowest limit for the memory of this process, or 0 if none is known.
 func usableMemory() int64 {
 	lowest := min(dataLimit(), math.MaxInt64)
-	if physical := resources.Read().MaxMemoryBytes; physical > 0 {
+	if physical := readResources().MaxMemoryBytes; physical > 0 {
 		lowest = min(lowest, physical)
 	}
 	if os.Getenv("GOMEMLIMIT") != "" {

@@ -27,13 +27,13 @@ import (
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/metrics"
-	"github.com/onced/onced/internal/notices"
-	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/reports"
-	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // node is a member of the cluster. It is a *cluster.Node except in tests.
@@ -93,18 +93,18 @@ type nodeServer struct {
 
 	credentials    *httpapi.TokenAuth // nil if the API does not require tokens
 	certificate    *certificate.Pair  // of the API; nil for plain HTTP
-	notices        *notices.Log
+	notices        *logs.Notices
 	reports        reports.Store
 	clusterTLS     *peer.TLS // nil if the cluster port uses cleartext
 	node           node
-	limits         *limits.Limits
+	limits         *intake.Limits
 	limited        onced.Keeper               // the node with the limits of the tenants, which the API and the gateway share
 	backups        *backup.Scheduler          // nil unless backups are scheduled
 	encryptionKeys atomic.Pointer[crypt.Ring] // nil until they are reloaded
 	notifier       *notify.Notifier
 
-	nextSecret     textfile.Secret                 // what the running reload has read
-	reloadedSecret atomic.Pointer[textfile.Secret] // see clusterSecret
+	nextSecret     usertext.Secret                 // what the running reload has read
+	reloadedSecret atomic.Pointer[usertext.Secret] // see clusterSecret
 }
 
 func newNodeServer(p Process, n Node) *nodeServer {
@@ -149,7 +149,7 @@ func (s *nodeServer) open(ctx context.Context) (err error) {
 	if err := s.checkFree("cluster_addr", s.settings.ClusterAddr); err != nil {
 		return cli.Refuse(err)
 	}
-	s.notices = notices.New()
+	s.notices = logs.NewNotices()
 	s.log = slog.New(s.notices.Handler(s.log.Handler()))
 	s.node, err = s.openNode(ctx, s)
 	return err
@@ -198,7 +198,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		c.Peers = append(c.Peers, cluster.Peer{ID: p.ID, Address: p.Addr})
 	}
 	if c.TLS, err = s.settings.ClusterTLS(s.checkSecrets); err != nil {
-		return nil, cli.Refuse(oserr.Explain(err))
+		return nil, cli.Refuse(disk.Explain(err))
 	}
 	s.clusterTLS = c.TLS
 	n, err := openCluster(ctx, c)
@@ -214,7 +214,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 
 // openHandlers creates the API, the Redis port, the notifier, and the scheduler of backups on top of the node.
 func (s *nodeServer) openHandlers() error {
-	s.limits = limits.New(limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
+	s.limits = intake.NewLimits(intake.LimitsConfig{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
 	s.limited = s.limits.Keeper(s.node)
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck()}
 	if s.credentials != nil {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cmd/onced/internal/nodelist"
 	"github.com/onced/onced/internal/reports"
 )
 
@@ -18,7 +17,7 @@ const (
 
 // watchNodeList keeps the findings about the list of nodes and their certificates up to date until the context ends.
 func (g *standaloneGateway) watchNodeList(ctx context.Context) {
-	list := nodelist.New(g.settings.NodeList, g.newTransport(), func() string { return *g.token.Load() })
+	list := newNodeListChecker(g.settings.NodeList, g.newTransport(), func() string { return *g.token.Load() })
 	reported, confirming := false, false
 	for {
 		problem, seen := g.checkNodeList(ctx, list)
@@ -42,8 +41,8 @@ func (g *standaloneGateway) watchNodeList(ctx context.Context) {
 	}
 }
 
-// checkNodeList is like nodelist.Checker.Check, but also reports that the gateway cannot choose a cluster.
-func (g *standaloneGateway) checkNodeList(ctx context.Context, list *nodelist.Checker) (problem string, seen bool) {
+// checkNodeList is like nodeListChecker.Check, but also reports that the gateway cannot choose a cluster.
+func (g *standaloneGateway) checkNodeList(ctx context.Context, list *nodeListChecker) (problem string, seen bool) {
 	err := g.cluster.Ready(ctx, true) // also lets a gateway without requests choose its cluster, and follow a restore
 	cluster := g.cluster.ClusterID()
 	problem, seen = list.Check(ctx, cluster)

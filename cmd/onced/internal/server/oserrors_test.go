@@ -8,7 +8,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 )
 
 // TestStartExplainsSystemErrors checks that a refusal names the setting, and already contains the cause and the fix.
@@ -27,7 +27,7 @@ func TestStartExplainsSystemErrors(t *testing.T) {
 		g := newGateway(io.Discard, "http://"+used.Addr().String())
 		change(&g.settings)
 		err := g.run(t.Context())
-		if !cli.Refused(err) || !strings.HasPrefix(err.Error(), setting+": ") || !strings.Contains(err.Error(), "; ") || oserr.Explain(err).Error() != err.Error() {
+		if !cli.Refused(err) || !strings.HasPrefix(err.Error(), setting+": ") || !strings.Contains(err.Error(), "; ") || disk.Explain(err).Error() != err.Error() {
 			t.Errorf("%s: got error %v", setting, err)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 )
@@ -80,7 +80,7 @@ func (s *nodeServer) reloadTokens() (ok bool) {
 	}
 	table, err := tokens.Load(s.settings.TokensFile)
 	if err != nil {
-		s.log.Error("reload failed: keeping the old tokens", "error", oserr.Explain(err))
+		s.log.Error("reload failed: keeping the old tokens", "error", disk.Explain(err))
 		return false
 	}
 	s.credentials.Use(table)
@@ -105,7 +105,7 @@ func (s *nodeServer) reloadCertificate() (ok bool) {
 	}
 	old := s.certificate.Chain()
 	if err := s.certificate.Reload(); err != nil {
-		s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
+		s.log.Error("reload failed: keeping the old API certificate", "error", disk.Explain(err))
 		return false
 	}
 	s.log.Info("reloaded the API certificate")
@@ -161,7 +161,7 @@ func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err err
 		return true
 	}
 	if err := l.gateway.Reload(*routes); err != nil {
-		l.log.Error("reload failed: keeping the old routes", "error", oserr.Explain(err))
+		l.log.Error("reload failed: keeping the old routes", "error", disk.Explain(err))
 		return errors.Is(err, gateway.ErrHidesKeys)
 	}
 	l.log.Info("reloaded the routes", "routes", len(routes.Routes))

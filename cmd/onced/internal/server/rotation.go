@@ -10,8 +10,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
-	"github.com/onced/onced/internal/oserr"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // checkSecrets refuses a new content of cluster_secret_file with which the gateway would not find its records after a restart.
@@ -29,9 +29,9 @@ func (s *nodeServer) checkSecrets(next secretfile.File) error {
 func (s *nodeServer) reloadClusterTLS() (ok bool) {
 	if err := s.node.ReloadTLS(); err != nil {
 		if s.settings.ClusterTLSCert == "" {
-			s.log.Error("reload failed: keeping the old cluster secret", "error", oserr.Explain(err))
+			s.log.Error("reload failed: keeping the old cluster secret", "error", disk.Explain(err))
 		} else {
-			s.log.Error("reload failed: keeping the old cluster certificates", "error", oserr.Explain(err))
+			s.log.Error("reload failed: keeping the old cluster certificates", "error", disk.Explain(err))
 		}
 		return false
 	}
@@ -50,7 +50,7 @@ func (s *nodeServer) oldClusterTLS() string {
 }
 
 // clusterSecret returns the newest secret that the cluster port uses.
-func (s *nodeServer) clusterSecret() textfile.Secret {
+func (s *nodeServer) clusterSecret() usertext.Secret {
 	if secret := s.reloadedSecret.Load(); secret != nil {
 		return *secret
 	}
@@ -95,7 +95,7 @@ func (g *standaloneGateway) reloadAuthorities() (ok bool) {
 		}
 	}
 	if err := g.dialer.Reload(context.Background(), servers); err != nil {
-		g.log.Error("reload failed: keeping the old certificate authorities", "error", oserr.Explain(err))
+		g.log.Error("reload failed: keeping the old certificate authorities", "error", disk.Explain(err))
 		return false
 	}
 	g.log.Info("reloaded the certificate authorities")

@@ -18,8 +18,8 @@ import (
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/findings"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/wire"
 )
@@ -37,7 +37,7 @@ type standaloneGateway struct {
 	load     func() (config.Gateway, error)
 
 	token     atomic.Pointer[string]
-	findings  *findings.Board
+	findings  *logs.Findings
 	dialer    *certificate.Dialer // nil without ca
 	transport *http.Transport     // of cluster
 	cluster   *client.Client
@@ -51,7 +51,7 @@ type standaloneGateway struct {
 }
 
 func newStandaloneGateway(p Process, settings config.Gateway, load func() (config.Gateway, error)) *standaloneGateway {
-	g := &standaloneGateway{settings: settings, load: load, findings: findings.New(p.Log)}
+	g := &standaloneGateway{settings: settings, load: load, findings: logs.NewFindings(p.Log)}
 	g.token.Store(new(string))
 	g.lifeCycle = newLifeCycle(p, g)
 	return g
@@ -233,7 +233,7 @@ func (g *standaloneGateway) reloadToken() (ok bool) {
 		err = g.cluster.UseToken(token)
 	}
 	if err != nil {
-		g.log.Error("reload failed: keeping the old token", "error", oserr.Explain(err))
+		g.log.Error("reload failed: keeping the old token", "error", disk.Explain(err))
 		return false
 	}
 	g.token.Store(&token)

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/units"
+	"github.com/onced/onced/internal/usertext"
 )
 
 const (
@@ -30,7 +30,7 @@ func SetTimerSlack() error {
 	slack := defaultTimerSlack
 	if value := os.Getenv(timerSlackVar); value != "" {
 		var err error
-		if slack, err = units.ParseDuration(value); err != nil || slack < 0 || slack > maxTimerSlack {
+		if slack, err = usertext.ParseDuration(value); err != nil || slack < 0 || slack > maxTimerSlack {
 			return cli.Refuse(fmt.Errorf("%s is %q; use a duration from 0 to %s, where 0 keeps the system's", timerSlackVar, value, maxTimerSlack))
 		}
 	}

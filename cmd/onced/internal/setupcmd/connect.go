@@ -12,8 +12,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Connect is the command onced connect.
@@ -120,7 +120,7 @@ func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
 // hasRoutes reports whether the cluster knows a gateway of the service, which an older copy of the setup folder does not. It
 // returns false if the cluster does not respond, because a service can be connected before the nodes run.
 func (s *setup) hasRoutes(ctx context.Context, service string) bool {
-	token, _ := textfile.Word(s.path("operator-token")) // Without it, the calls fail.
+	token, _ := usertext.Word(s.path("operator-token")) // Without it, the calls fail.
 	nodes, _ := s.connection(token).NodeAPIs()
 	lists, _ := cli.GetAll[onced.RouteList](ctx, nodes, "/v1/routes")
 	for _, list := range lists {

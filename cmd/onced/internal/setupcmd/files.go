@@ -13,8 +13,8 @@ import (
 	"strings"
 	"text/template"
 
-	"github.com/onced/onced/internal/durable"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // The files by which the commands recognize a folder.
@@ -60,9 +60,9 @@ func readFiles(dir string) (files, error) {
 // readFile reads the files that the commands edit as text. It returns all others byte for byte, because decoding could change a secret.
 func readFile(path string) ([]byte, error) {
 	if isSettings(path) || slices.Contains([]string{addressFile, "tokens"}, filepath.Base(path)) {
-		return textfile.Read(path)
+		return usertext.Read(path)
 	}
-	return textfile.ReadBytes(path, textfile.MaxSize)
+	return usertext.ReadBytes(path, usertext.MaxSize)
 }
 
 func (f files) names() []string { return slices.Sorted(maps.Keys(f)) }
@@ -79,10 +79,10 @@ func (f files) write(dir string) error {
 
 // writeFile replaces a file atomically, and creates its directory. If group is -1, the file gets the default group.
 func writeFile(path string, content []byte, mode fs.FileMode, group int) error {
-	if err := durable.MkdirAll(filepath.Dir(path)); err != nil {
+	if err := disk.MkdirAll(filepath.Dir(path)); err != nil {
 		return err
 	}
-	return durable.ReplaceFile(path, content, func(next *os.File) error {
+	return disk.ReplaceFile(path, content, func(next *os.File) error {
 		return errors.Join(next.Chown(-1, group), next.Chmod(mode))
 	})
 }

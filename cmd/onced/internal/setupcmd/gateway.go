@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // proxyMargin is by how much HAProxy's timeouts exceed the longest timeout of a route. It covers the longest wait, and the
@@ -145,7 +145,7 @@ func (s *setup) checkPaymentNames(settings *routes.Settings) error {
 
 // readBlock returns the gateway block of a valid file with its comments, and adds the service's name if told to.
 func readBlock(path, service string, addName bool) (string, error) {
-	content, err := textfile.Read(path)
+	content, err := usertext.Read(path)
 	if err != nil {
 		return "", err
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/store"
 )
 
@@ -164,7 +164,7 @@ func (f folder) setting(key string) string { return valueOf(f.files[nodeFile], k
 // identity returns the zero value if the node's data directory has none. The node itself reports a damaged one.
 func (f folder) identity() (id store.Identity) {
 	if data, err := os.ReadFile(filepath.Join(f.setting("data_dir"), "identity.json")); err == nil {
-		_ = datafile.Unseal(data, &id)
+		_ = disk.Unseal(data, &id)
 	}
 	return id
 }

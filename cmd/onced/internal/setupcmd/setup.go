@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // SetupFlag is the flag of the commands that change a setup folder.
@@ -67,7 +67,7 @@ func (s *setup) setNode(name, host string) error {
 func openSetup(dir string) (*setup, error) {
 	s := &setup{dir: dir}
 	for _, name := range s.foldersWith(addressFile) {
-		address, err := textfile.Word(s.path(name, addressFile))
+		address, err := usertext.Word(s.path(name, addressFile))
 		if err == nil {
 			err = s.setNode(name, address)
 		}

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // digestsFile is in the directory of settings. It has the digest of each file as the last folder had it, by which install
@@ -43,7 +43,7 @@ func digest(name string, content []byte) string {
 // planUpdate returns an error if the folder would undo an edit on the machine, such as a new route or a revoked token.
 func planUpdate(f folder) (*update, error) {
 	u := &update{dir: f.layout.SettingsDir(), changed: files{}, digests: map[string]string{}}
-	if content, err := textfile.Read(u.dir + "/" + digestsFile); err == nil {
+	if content, err := usertext.Read(u.dir + "/" + digestsFile); err == nil {
 		_ = json.Unmarshal(content, &u.digests) // Without the digests, each difference is refused.
 	}
 	// Skip the files that the settings do not mention. They can be secrets left over from an earlier copy of another folder.
@@ -104,7 +104,7 @@ func aboveRoutes(settings []byte) []byte {
 
 // tokensOnlyIn returns the last word, which is the name, of each token in a file that the other file lacks.
 func tokensOnlyIn(file, other []byte) (names []string) {
-	for _, line := range textfile.Lines(file) {
+	for _, line := range usertext.Lines(file) {
 		if words := strings.Fields(line); len(words) > 0 && !bytes.Contains(other, []byte(words[0])) {
 			names = append(names, words[len(words)-1])
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/durable"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -42,7 +42,7 @@ func (c *Export) Run(a *cli.App) error {
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	to := &durable.Writer{File: file}
+	to := &disk.Writer{File: file}
 	keys, err := c.write(a, to)
 	if err := cmp.Or(err, to.Wait()); err != nil {
 		return fmt.Errorf("%s was not created: %w", c.File, err)
@@ -57,7 +57,7 @@ func (c *Export) Run(a *cli.App) error {
 	if c.Tenant != "" {
 		owner = "the tenant " + c.Tenant
 	}
-	fmt.Fprintf(a.Stdout, "%s: the keys of %s, %s in total\n", c.File, owner, progress.Thousands(keys))
+	fmt.Fprintf(a.Stdout, "%s: the keys of %s, %s in total\n", c.File, owner, terminal.Thousands(keys))
 	return nil
 }
 
@@ -96,7 +96,7 @@ type exporter interface {
 }
 
 func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int, err error) {
-	bar := progress.New(a.Stderr)
+	bar := terminal.NewBar(a.Stderr)
 	bar.Begin("export", "keys")
 	defer bar.Finish()
 	var page onced.ExportResult
@@ -123,7 +123,7 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 		if _, err := to.Write(lines); err != nil {
 			return 0, err
 		}
-		bar.Show(0, progress.Thousands(keys)+" keys") // The total is not known.
+		bar.Show(0, terminal.Thousands(keys)+" keys") // The total is not known.
 	}
 	return keys, nil
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/importer"
-	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/internal/terminal"
+	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -77,7 +77,7 @@ func (c *conversionFlags) conversion(a *cli.App, f *importFlags) (target importe
 
 // identity returns a text that changes with the flags and with the content of their files.
 func (c *conversionFlags) identity(target importer.Target) string {
-	routes, _ := textfile.ReadBytes(c.Config, textfile.MaxSize) // conversion fails if it needs a file that cannot be read.
+	routes, _ := usertext.ReadBytes(c.Config, usertext.MaxSize) // conversion fails if it needs a file that cannot be read.
 	var tenant string
 	if target.Gateway != nil {
 		tenant, _ = target.Gateway.Account.TenantOf("Bearer example") // changes with the secret
@@ -302,10 +302,10 @@ func (c *importFlags) run(a *cli.App, source importer.Source, errEmpty error, op
 	}
 	if c.conflicts == job.State.Failed {
 		return fmt.Errorf("%s of the keys have a different record in the cluster; check in your service whether their operations ran twice",
-			progress.Thousands(c.conflicts))
+			terminal.Thousands(c.conflicts))
 	}
 	return fmt.Errorf("%s of the entries failed, and their retries could run again; fix the causes, and repeat the command from the beginning",
-		progress.Thousands(job.State.Failed))
+		terminal.Thousands(job.State.Failed))
 }
 
 // warnOfOtherKeys reports the keys that the import did not read. The number is an estimate, because keys are added and
@@ -315,7 +315,7 @@ func warnOfOtherKeys(w io.Writer, source *importer.Redis, read int) {
 	if size, err := source.Size(); err != nil {
 		fmt.Fprintf(w, "warning: keys that do not match %s were not read; %s\n", source.Match, advice)
 	} else if size > read {
-		fmt.Fprintf(w, "warning: about %s of the %s keys did not match %s; %s\n", progress.Thousands(size-read), progress.Thousands(size), source.Match, advice)
+		fmt.Fprintf(w, "warning: about %s of the %s keys did not match %s; %s\n", terminal.Thousands(size-read), terminal.Thousands(size), source.Match, advice)
 	}
 }
 
@@ -337,12 +337,12 @@ func (c *importFlags) prepare(a *cli.App, job *importer.Import) error {
 
 // runWithProgress runs an import, and shows its progress and its failures. For a dry run, it returns some entries.
 func (c *importFlags) runWithProgress(a *cli.App, job *importer.Import) (samples []importer.Entry, _ error) {
-	bar := progress.New(a.Stderr)
+	bar := terminal.NewBar(a.Stderr)
 	bar.Begin("import", "entries")
 	defer bar.Finish()
 	failures, sampled := 0, map[onced.State]int{}
 	job.Progress = func(done float64) {
-		bar.Show(done, fmt.Sprintf("%.0f%%, %s read", 100*done, progress.Thousands(job.State.Read)))
+		bar.Show(done, fmt.Sprintf("%.0f%%, %s read", 100*done, terminal.Thousands(job.State.Read)))
 	}
 	job.Failed = func(e importer.Entry, err error) {
 		if c.findRepeats && errors.Is(err, importer.ErrConflict) { // Deleting the record would allow a third run.
@@ -389,7 +389,7 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 		cli.PrintSubject(onced.Record{State: e.Item.State, Subject: e.Item.Subject, Declined: e.Item.Declined, Allowed: e.Item.Allowed, OrderStatus: e.Item.OrderStatus}, "",
 			func(name, value string) { fmt.Fprintf(w, "  %s: %s\n", name, value) })
 	}
-	n := progress.Thousands
+	n := terminal.Thousands
 	if s.Skipped > 0 {
 		fmt.Fprintf(w, "Skipped %s of the entries, because no route protects their requests.\n", n(s.Skipped))
 	}

@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/onced/onced/cmd/onced/internal/importer"
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // This file reports what an import has left out, although no entry has failed.
@@ -22,7 +22,7 @@ func noteIgnoredColumns(w io.Writer, source importer.Source) {
 func warnOfUnguarded(w io.Writer, s *importer.State) {
 	for _, u := range s.Unguarded {
 		fmt.Fprintf(w, "warning: the guards of the route %q are blind to %s of the entries, so a new key can repeat their operations: each lacks %s; "+
-			"import them again from a table that has this, which adds their labels\n", u.Route, progress.Thousands(u.Entries), u.Lacks)
+			"import them again from a table that has this, which adds their labels\n", u.Route, terminal.Thousands(u.Entries), u.Lacks)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // repeatFinder finds the operations that have run both in the source of an import and in the cluster. An import accepts two kinds
@@ -158,7 +158,7 @@ func (f *repeatFinder) describeRepeat(ctx context.Context, item *onced.Item) (te
 
 // report reads all keys of the cluster, and lists the repeated ones. It returns an error if there are any.
 func (f *repeatFinder) report(ctx context.Context, w io.Writer) error {
-	bar := progress.New(w)
+	bar := terminal.NewBar(w)
 	bar.Begin("compare", "keys")
 	defer bar.Finish()
 	var page onced.ExportResult
@@ -181,14 +181,14 @@ func (f *repeatFinder) report(ctx context.Context, w io.Writer) error {
 			bar.Printf("repeated: %s", text)
 		}
 		keys += len(page.Items)
-		bar.Show(0, progress.Thousands(keys)+" keys")
+		bar.Show(0, terminal.Thousands(keys)+" keys")
 	}
 	var counts []string
 	if repeatedKeys > 0 {
-		counts = append(counts, progress.Thousands(repeatedKeys)+" of the present keys started twice")
+		counts = append(counts, terminal.Thousands(repeatedKeys)+" of the present keys started twice")
 	}
 	if repeatedOrders > 0 {
-		counts = append(counts, progress.Thousands(repeatedOrders)+" of the cluster's keys started for an order that another key may have paid")
+		counts = append(counts, terminal.Thousands(repeatedOrders)+" of the cluster's keys started for an order that another key may have paid")
 	}
 	if counts == nil {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/frontend"
-	"github.com/onced/onced/lab/load"
 )
 
 const schema = `CREATE TABLE IF NOT EXISTS keys (
@@ -50,7 +50,7 @@ func Open(ctx context.Context, url string, connections int) (*Store, error) {
 
 // purge deletes the expired rows every second. It ignores errors, which occur while the server starts or restarts.
 func (s *Store) purge(ctx context.Context) {
-	for load.Sleep(ctx, time.Second) == nil {
+	for harness.Sleep(ctx, time.Second) == nil {
 		for more := true; more; {
 			// A cached plan from the time of an empty table would scan all rows.
 			done, err := s.pool.Exec(ctx, `DELETE FROM keys WHERE ctid = ANY (ARRAY (

@@ -8,14 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // TestStore appends commands from many callers to a cluster of three members.
 func TestStore(t *testing.T) {
 	var addrs []string
 	for range 3 {
-		addr, err := nodes.FreeAddr()
+		addr, err := harness.FreeAddr()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +32,7 @@ func TestStore(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var leader *Store
-	err := nodes.Poll(ctx, func() error {
+	err := harness.Poll(ctx, func() error {
 		for _, s := range members {
 			if s.Ready(ctx) == nil {
 				leader = s

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/bench/disks"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 // Gateway is the name of the bare Express application behind the gateway.
@@ -25,7 +25,7 @@ const Gateway = "gateway"
 var Names = []string{"express", "fastapi", "flask", Gateway}
 
 // lightLoad is the load with which the gateway is measured.
-var lightLoad = load.Options{Callers: 1, Rate: 100}
+var lightLoad = harness.LoadOptions{Callers: 1, Rate: 100}
 
 // Options describe a measurement.
 type Options struct {
@@ -38,7 +38,7 @@ type Options struct {
 	Runs     int           // number of samples for each figure
 	Duration time.Duration // how long a run measures each variant
 	WarmUp   int           // number of requests before the first run; 0 selects that of the framework
-	Progress *progress.Bar
+	Progress *terminal.Bar
 }
 
 // Compare measures all variants of an application.
@@ -61,7 +61,7 @@ func Compare(ctx context.Context, name string, o Options) (*report.Report, error
 	}
 	for _, callers := range o.Callers {
 		title := fmt.Sprintf("Concurrency %d", callers)
-		if err := s.compare(ctx, r, title, variants, load.Options{Callers: callers}); err != nil {
+		if err := s.compare(ctx, r, title, variants, harness.LoadOptions{Callers: callers}); err != nil {
 			return nil, err
 		}
 	}

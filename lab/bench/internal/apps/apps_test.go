@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 func TestFaultyApplicationsAreRejected(t *testing.T) {
@@ -47,8 +46,8 @@ func TestFaultyApplicationsAreRejected(t *testing.T) {
 			}))
 			defer server.Close()
 			addr := server.Listener.Addr().String()
-			v := newVariant("fake", c.protection, addr, &shop{addr: addr, process: &nodes.Process{}}, nil)
-			err := v.exercise(t.Context(), load.Options{Callers: 2, Count: 5})
+			v := newVariant("fake", c.protection, addr, &shop{addr: addr, process: &harness.Process{}}, nil)
+			err := v.exercise(t.Context(), harness.LoadOptions{Callers: 2, Count: 5})
 			if err == nil {
 				err = v.verifyRetries()
 			}

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -29,7 +29,7 @@ func (s *setup) warmUp(ctx context.Context, v *variant) error {
 	concurrent := cmp.Or(s.WarmUp, warmUps[s.name])
 	single := concurrent / 4
 	s.Progress.Begin(fmt.Sprintf("%s, %s, warm-up", s.name, v.name), "requests")
-	for _, o := range []load.Options{{Callers: warmUpCallers, Count: concurrent}, {Callers: 1, Count: single}} {
+	for _, o := range []harness.LoadOptions{{Callers: warmUpCallers, Count: concurrent}, {Callers: 1, Count: single}} {
 		o.Progress = func(done int) { s.Progress.Step(v.sent+done, concurrent+single) }
 		if err := v.exercise(ctx, o); err != nil {
 			return err
@@ -39,7 +39,7 @@ func (s *setup) warmUp(ctx context.Context, v *variant) error {
 }
 
 // compare measures the variants under one load, and adds the rows that begin with title to the report.
-func (s *setup) compare(ctx context.Context, r *report.Report, title string, variants []*variant, o load.Options) error {
+func (s *setup) compare(ctx context.Context, r *report.Report, title string, variants []*variant, o harness.LoadOptions) error {
 	s.Progress.Begin(s.name+", "+strings.ToLower(title), "rounds")
 	o.Duration = s.Duration / turnsPerRun
 	order := slices.Clone(variants)
@@ -72,9 +72,9 @@ func (s *setup) compare(ctx context.Context, r *report.Report, title string, var
 }
 
 // measure adds one turn to a sample.
-func (v *variant) measure(ctx context.Context, o load.Options, s *sample) error {
+func (v *variant) measure(ctx context.Context, o harness.LoadOptions, s *sample) error {
 	// These requests open the connections, also those that the application has closed since its last turn.
-	if _, err := v.send(ctx, load.Options{Callers: o.Callers, Count: 2 * o.Callers}); err != nil {
+	if _, err := v.send(ctx, harness.LoadOptions{Callers: o.Callers, Count: 2 * o.Callers}); err != nil {
 		return err
 	}
 	appBefore, storesBefore, err := v.cpuTimes()

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
 )
 
 const memorySteps = 20
@@ -26,7 +26,7 @@ func WatchMemory(ctx context.Context, w io.Writer, name string, requests, caller
 	s.Progress.Begin(name, "requests")
 	for v.sent < requests {
 		sent := v.sent
-		step := load.Options{
+		step := harness.LoadOptions{
 			Callers:  callers,
 			Count:    min(max(requests/memorySteps, 1), requests-sent),
 			Progress: func(done int) { s.Progress.Step(sent+done, requests) },
@@ -39,7 +39,7 @@ func WatchMemory(ctx context.Context, w io.Writer, name string, requests, caller
 			return err
 		}
 		s.Progress.Finish()
-		fmt.Fprintf(w, "%s after %9s requests: %.1f MiB resident\n", name, progress.Thousands(v.sent), float64(usage.Resident)/(1<<20))
+		fmt.Fprintf(w, "%s after %9s requests: %.1f MiB resident\n", name, terminal.Thousands(v.sent), float64(usage.Resident)/(1<<20))
 	}
 	return v.verifyRetries()
 }

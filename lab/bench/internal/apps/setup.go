@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/nodes"
 )
 
 const (
@@ -32,9 +32,9 @@ const (
 type setup struct {
 	Options
 	name      string
-	cluster   *nodes.Cluster
+	cluster   *harness.Cluster
 	redisAddr string
-	processes []*nodes.Process // all except the nodes
+	processes []*harness.Process // all except the nodes
 }
 
 func (s *setup) close() {
@@ -78,11 +78,11 @@ func (s *setup) startVariants(ctx context.Context) ([]*variant, error) {
 
 // startWithRedis starts a Redis server that keeps its keys only in memory, and the variant that uses it.
 func (s *setup) startWithRedis(ctx context.Context) (v *variant, err error) {
-	if s.redisAddr, err = nodes.FreeAddr(); err != nil {
+	if s.redisAddr, err = harness.FreeAddr(); err != nil {
 		return nil, err
 	}
 	host, port, _ := net.SplitHostPort(s.redisAddr)
-	redis := &nodes.Process{Args: []string{"redis-server", "--bind", host, "--port", port, "--dir", s.Dir, "--save", ""}}
+	redis := &harness.Process{Args: []string{"redis-server", "--bind", host, "--port", port, "--dir", s.Dir, "--save", ""}}
 	if err := s.start(ctx, redis, s.redisAddr); err != nil {
 		return nil, fmt.Errorf("starting Redis (Debian: apt-get install redis-server): %w", err)
 	}
@@ -120,7 +120,7 @@ func (s *setup) startGateways(ctx context.Context, shop *shop) ([]*variant, erro
 
 // startCluster starts nodes with default settings. They have gateways unless upstream is empty.
 func (s *setup) startCluster(ctx context.Context, upstream string) (err error) {
-	s.cluster, err = nodes.New(nodes.Options{Binary: s.Onced, Dir: s.Dir, Count: s.Nodes, Configure: func(n *nodes.Node) {
+	s.cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: s.Onced, Dir: s.Dir, Count: s.Nodes, Configure: func(n *harness.Node) {
 		if upstream != "" {
 			n.Settings["gateway"] = map[string]any{
 				"addr": n.Gateway, "upstream": upstream, "account": "header:" + system.AccountHeader,
@@ -152,7 +152,7 @@ func (s *setup) nodePIDs() (pids []int) {
 }
 
 // start starts a process, and waits until it listens on addr.
-func (s *setup) start(ctx context.Context, p *nodes.Process, addr string) error {
+func (s *setup) start(ctx context.Context, p *harness.Process, addr string) error {
 	p.Log = filepath.Join(s.Dir, fmt.Sprintf("process%d.log", len(s.processes)))
 	if err := p.Start(); err != nil {
 		return err
@@ -160,9 +160,9 @@ func (s *setup) start(ctx context.Context, p *nodes.Process, addr string) error 
 	s.processes = append(s.processes, p)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return nodes.Poll(ctx, func() error {
+	return harness.Poll(ctx, func() error {
 		if !p.Running() {
-			return nodes.Permanent(fmt.Errorf("%w\n%s", p.Err(), p.LogTail(logLines)))
+			return harness.Permanent(fmt.Errorf("%w\n%s", p.Err(), p.LogTail(logLines)))
 		}
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {

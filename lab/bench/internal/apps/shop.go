@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // protection is what keeps a retry from running again.
@@ -29,7 +29,7 @@ const (
 // shopStatus. The variable PROTECTION selects its protection, which finds its store in REDIS_URL or ONCED_NODES.
 type shop struct {
 	addr     string
-	process  *nodes.Process
+	process  *harness.Process
 	worker   int // ID of the process that handles requests; with gunicorn, it is a child of process
 	versions []string
 	charges  int // how often the handler should have run
@@ -67,12 +67,12 @@ func command(name, host, port string) []string {
 
 // startShop starts the application with the clients of the source tree in the directory source.
 func (s *setup) startShop(ctx context.Context, p protection, source string) (*shop, error) {
-	addr, err := nodes.FreeAddr()
+	addr, err := harness.FreeAddr()
 	if err != nil {
 		return nil, err
 	}
 	host, port, _ := net.SplitHostPort(addr)
-	process := &nodes.Process{Args: command(s.name, host, port), Env: []string{
+	process := &harness.Process{Args: command(s.name, host, port), Env: []string{
 		"PORT=" + port,
 		"PROTECTION=" + string(p),
 		"REDIS_URL=redis://" + s.redisAddr,

@@ -13,8 +13,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -32,14 +32,14 @@ type variant struct {
 	shop       *shop
 	stores     []int // IDs of the processes of Redis or the nodes
 	client     *fasthttp.HostClient
-	keys       load.Data
+	keys       harness.Data
 	sent       int // number of keys used
 }
 
 func newVariant(name string, p protection, addr string, shop *shop, stores []int) *variant {
 	// The client never repeats a request, because that would hide a failure.
 	client := &fasthttp.HostClient{Addr: addr, MaxConns: math.MaxInt, MaxIdemponentCallAttempts: 1}
-	return &variant{name: name, protection: p, shop: shop, stores: stores, client: client, keys: load.NewData()}
+	return &variant{name: name, protection: p, shop: shop, stores: stores, client: client, keys: harness.NewData()}
 }
 
 // charge sends request i. Each request has its own amount, so that the response to another request is noticed.
@@ -67,12 +67,12 @@ func (v *variant) charge(i, wantStatus int) error {
 }
 
 // send sends requests with new keys, and returns their latencies. It stops at the first error.
-func (v *variant) send(ctx context.Context, o load.Options) ([]time.Duration, error) {
+func (v *variant) send(ctx context.Context, o harness.LoadOptions) ([]time.Duration, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	var count atomic.Int64 // load.Run can skip numbers at the end, but verifyRetries needs consecutive ones
+	var count atomic.Int64 // harness.RunLoad can skip numbers at the end, but verifyRetries needs consecutive ones
 	latencies := make([][]time.Duration, o.Callers)
-	load.Run(ctx, o, func(_ context.Context, caller, _ int) error {
+	harness.RunLoad(ctx, o, func(_ context.Context, caller, _ int) error {
 		i := v.sent + int(count.Add(1)) - 1
 		start := time.Now()
 		if err := v.charge(i, http.StatusCreated); err != nil {
@@ -87,7 +87,7 @@ func (v *variant) send(ctx context.Context, o load.Options) ([]time.Duration, er
 }
 
 // exercise sends requests without measuring them.
-func (v *variant) exercise(ctx context.Context, o load.Options) error {
+func (v *variant) exercise(ctx context.Context, o harness.LoadOptions) error {
 	if _, err := v.send(ctx, o); err != nil {
 		return err
 	}

@@ -13,18 +13,19 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 )
 
 // underLoad measures work that reads or writes much of the table, and the pairs that arrive meanwhile at a fixed rate.
 func (m *measurement) underLoad(ctx context.Context, name string, work func() error) error {
 	const longest = 24 * time.Hour
 	running, stop := context.WithCancel(ctx)
-	var result load.Result
+	var result harness.LoadResult
 	var loadErr error
 	var sending sync.WaitGroup
-	sending.Go(func() { result, loadErr = singly.send(running, m.large, load.Options{Duration: longest, Rate: m.Rate}) })
+	sending.Go(func() {
+		result, loadErr = singly.send(running, m.large, harness.LoadOptions{Duration: longest, Rate: m.Rate})
+	})
 	start := time.Now()
 	err := work()
 	took := time.Since(start)
@@ -64,7 +65,7 @@ func (m *measurement) purge(ctx context.Context) error {
 // erase stores a key and erases it, which purges the whole table.
 func (m *measurement) erase(ctx context.Context, n *node) error {
 	keys := newKeys()
-	if _, err := n.run(ctx, load.Options{Callers: 1, Count: 1}, keys.Pair); err != nil {
+	if _, err := n.run(ctx, harness.LoadOptions{Callers: 1, Count: 1}, keys.Pair); err != nil {
 		return err
 	}
 	return m.command(ctx, n, "keys", "erase", keys.Key(0), "--reason", "benchmark")
@@ -97,9 +98,9 @@ func (m *measurement) copy(ctx context.Context) (err error) {
 	return m.addMemory("Copy to a new node, its highest memory", &node{added, cluster})
 }
 
-func (m *measurement) awaitVoter(ctx context.Context, n *nodes.Node) error {
+func (m *measurement) awaitVoter(ctx context.Context, n *harness.Node) error {
 	nextReport := time.Now().Add(progressInterval)
-	for load.Sleep(ctx, 250*time.Millisecond) == nil {
+	for harness.Sleep(ctx, 250*time.Millisecond) == nil {
 		if !n.Running() {
 			return fmt.Errorf("the new node ended: %w\n%s", n.Err(), n.LogTail(5))
 		}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -31,7 +31,7 @@ var (
 )
 
 // send sends new keys to a node, until the count of calls or the duration in o is reached.
-func (c caller) send(ctx context.Context, n *node, o load.Options) (load.Result, error) {
+func (c caller) send(ctx context.Context, n *node, o harness.LoadOptions) (harness.LoadResult, error) {
 	keys := newKeys()
 	o.Callers = c.concurrency
 	return n.run(ctx, o, func(client *clients.Client, i int) error { return c.operation(keys, client, i) })
@@ -64,7 +64,7 @@ func (m *measurement) compare(ctx context.Context, c caller) (err error) {
 		fmt.Fprintf(m.Progress, "  %s, turn %d of %d\n", c.name, turn+1, turns)
 		for i, n := range []*node{small, m.large} {
 			before, beforeErr := n.settle(ctx)
-			result, err := c.send(ctx, n, load.Options{Count: added / turns / c.keysPerCall})
+			result, err := c.send(ctx, n, harness.LoadOptions{Count: added / turns / c.keysPerCall})
 			after, afterErr := n.settle(ctx)
 			if err := errors.Join(beforeErr, err, afterErr); err != nil {
 				return err

@@ -12,9 +12,8 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/report"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/store"
 )
 
@@ -30,7 +29,7 @@ const (
 )
 
 // filled has the keys of every history. Its seed is fixed, so that a later run can replay them.
-var filled load.Data
+var filled harness.Data
 
 // history describes keys that have arrived evenly during the last 30 days.
 type history struct {
@@ -41,7 +40,7 @@ type history struct {
 
 // fill creates the data directory of a node whose cluster has received the keys. It gives a node's commands to the state
 // machine and the table, without HTTP and Raft.
-func (h history) fill(ctx context.Context, n *nodes.Node, progress io.Writer) error {
+func (h history) fill(ctx context.Context, n *harness.Node, progress io.Writer) error {
 	dir, err := store.Open(n.Data, store.Options{
 		Fatal: func(error) {}, // each write also returns its error
 		Work:  store.WorkRestore, StallLimit: time.Minute, CacheBytes: cacheBytes(h.keys),
@@ -66,7 +65,7 @@ func (h history) fill(ctx context.Context, n *nodes.Node, progress io.Writer) er
 }
 
 func (h history) write(ctx context.Context, w *writer, clusterID string, progress io.Writer) error {
-	start, body := time.Now(), load.Charge(responseBytes)
+	start, body := time.Now(), harness.ChargeResponse(responseBytes)
 	first, gap := start.Add(-month), month/time.Duration(h.keys)
 	initCluster := &command.InitCluster{ClusterId: clusterID}
 	w.apply(first, &command.Command{Kind: &command.Command_InitCluster{InitCluster: initCluster}})
@@ -78,7 +77,7 @@ func (h history) write(ctx context.Context, w *writer, clusterID string, progres
 			w.apply(at, &command.Command{Kind: &command.Command_Expire{Expire: &command.Expire{Limit: 4 * keysPerWrite}}})
 		}
 		reserved := w.apply(at, fsm.ReserveCommand(onced.ReserveRequest{
-			ID: id, Fingerprint: string(filled.Append(nil, load.Fingerprint, i)), Owner: string(filled.Append(nil, load.Owner, i)),
+			ID: id, Fingerprint: string(filled.Append(nil, harness.Fingerprint, i)), Owner: string(filled.Append(nil, harness.Owner, i)),
 			Retention: h.retention, Tombstone: month - h.retention,
 		}.WithDefaults()))
 		if w.err != nil {

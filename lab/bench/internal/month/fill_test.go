@@ -9,8 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
 )
@@ -31,7 +30,7 @@ func TestFillEqualsRequests(t *testing.T) {
 	o := Options{Binary: must(testenv.Binary(t.TempDir()))(t), Dir: t.TempDir(), Progress: io.Discard}
 	direct := must(o.newNode(t.Context(), "direct", history{keys, month}))(t)
 
-	cluster := must(nodes.New(nodes.Options{Binary: o.Binary, Dir: t.TempDir(), Count: 1}))(t)
+	cluster := must(harness.NewCluster(harness.ClusterOptions{Binary: o.Binary, Dir: t.TempDir(), Count: 1}))(t)
 	defer cluster.Kill()
 	served := &node{cluster.Nodes[0], cluster}
 	if err := cluster.Start(); err != nil {
@@ -40,7 +39,7 @@ func TestFillEqualsRequests(t *testing.T) {
 	if err := cluster.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	must(served.run(t.Context(), load.Options{Callers: 1, Count: keys}, newKeys().From(filled).Pair))(t)
+	must(served.run(t.Context(), harness.LoadOptions{Callers: 1, Count: keys}, newKeys().From(filled).Pair))(t)
 	if err := cluster.Stop(); err != nil {
 		t.Fatal(err)
 	}

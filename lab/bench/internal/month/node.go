@@ -11,17 +11,16 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // node is a cluster of one node, whose table has a history.
 type node struct {
-	*nodes.Node
-	cluster *nodes.Cluster
+	*harness.Node
+	cluster *harness.Cluster
 }
 
 // cacheBytes returns the cache_size that docs/performance.md advises.
@@ -30,7 +29,7 @@ func cacheBytes(keys int) int64 { return (512<<20 + 12*int64(keys)) * 45 / 100 }
 // newNode returns a stopped node in a directory below o.Dir. It fills the table, unless an earlier run has done so.
 func (o Options) newNode(ctx context.Context, name string, h history) (*node, error) {
 	dir := filepath.Join(o.Dir, name)
-	cluster, err := nodes.New(nodes.Options{Binary: o.Binary, Dir: dir, Count: 1, Configure: func(n *nodes.Node) {
+	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: o.Binary, Dir: dir, Count: 1, Configure: func(n *harness.Node) {
 		n.Settings["cache_size"] = fmt.Sprintf("%dMiB", cacheBytes(h.keys)>>20)
 	}})
 	if err != nil {
@@ -66,7 +65,7 @@ func (n *node) start(ctx context.Context) (time.Duration, error) {
 	if err := n.cluster.WaitReady(ctx, n.Node); err != nil {
 		return 0, err
 	}
-	_, err := n.run(ctx, load.Options{Callers: 1, Count: 1}, newKeys().Pair)
+	_, err := n.run(ctx, harness.LoadOptions{Callers: 1, Count: 1}, newKeys().Pair)
 	return time.Since(began), err
 }
 
@@ -94,7 +93,7 @@ func (n *node) dropPageCache() error {
 func (n *node) settle(ctx context.Context) (system.Usage, error) {
 	const interval = 500 * time.Millisecond
 	before, err := system.UsageOf(n.PID())
-	for err == nil && load.Sleep(ctx, interval) == nil {
+	for err == nil && harness.Sleep(ctx, interval) == nil {
 		var now system.Usage
 		now, err = system.UsageOf(n.PID())
 		if now.CPU-before.CPU <= interval/20 && now.Read-before.Read < 1<<20 {
@@ -108,10 +107,10 @@ func (n *node) settle(ctx context.Context) (system.Usage, error) {
 func newKeys() clients.Keys { return clients.NewKeys(responseBytes).Keep(month) }
 
 // run runs an operation at the node. It returns an error if any call fails.
-func (n *node) run(ctx context.Context, o load.Options, operate func(*clients.Client, int) error) (load.Result, error) {
+func (n *node) run(ctx context.Context, o harness.LoadOptions, operate func(*clients.Client, int) error) (harness.LoadResult, error) {
 	group := clients.New([]string{"http://" + n.API}, o.Callers, callTimeout)
 	defer group.Close()
-	result := load.Run(ctx, o, func(_ context.Context, caller, i int) error { return operate(group[caller], i) })
+	result := harness.RunLoad(ctx, o, func(_ context.Context, caller, i int) error { return operate(group[caller], i) })
 	if result.Failed() > 0 {
 		return result, fmt.Errorf("%d operations succeeded, %d failed: %w", result.Latency.Count(), result.Failed(), result.LastError)
 	}

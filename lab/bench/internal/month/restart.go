@@ -7,15 +7,15 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
 )
 
 // restart kills the node under load, and measures its start and its speed without the kernel's cache, as after a power cut.
 func (m *measurement) restart(ctx context.Context) error {
 	// Write some keys first, so that the node has log entries to apply again.
-	beforeKill := load.Options{Duration: m.Duration / 6}
+	beforeKill := harness.LoadOptions{Duration: m.Duration / 6}
 	if _, err := inBatches.send(ctx, m.large, beforeKill); err != nil {
 		return err
 	}
@@ -46,23 +46,23 @@ func (m *measurement) restart(ctx context.Context) error {
 }
 
 func (m *measurement) pairs(ctx context.Context, name string, duration time.Duration) error {
-	return m.throughput(name, func() (load.Result, error) {
-		return singly.send(ctx, m.large, load.Options{Duration: duration})
+	return m.throughput(name, func() (harness.LoadResult, error) {
+		return singly.send(ctx, m.large, harness.LoadOptions{Duration: duration})
 	})
 }
 
 // replays repeats random keys of the month, which no cache of the node has.
 func (m *measurement) replays(ctx context.Context) error {
 	keys := newKeys().From(filled)
-	return m.throughput("Replays of old keys", func() (load.Result, error) {
-		return m.large.run(ctx, load.Options{Callers: 16, Duration: m.Duration / 3}, func(c *clients.Client, _ int) error {
+	return m.throughput("Replays of old keys", func() (harness.LoadResult, error) {
+		return m.large.run(ctx, harness.LoadOptions{Callers: 16, Duration: m.Duration / 3}, func(c *clients.Client, _ int) error {
 			return keys.Replay(c, m.Keys-1-rand.N(m.Keys/10*9)) // The oldest ones are expiring.
 		})
 	})
 }
 
 // throughput measures a load on the large table.
-func (m *measurement) throughput(name string, run func() (load.Result, error)) error {
+func (m *measurement) throughput(name string, run func() (harness.LoadResult, error)) error {
 	before, beforeErr := system.UsageOf(m.large.PID())
 	result, err := run()
 	after, afterErr := system.UsageOf(m.large.PID())

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // size measures the disk space of a key: in the large table, and in small ones that show the effect of filling a table directly,
@@ -31,7 +31,7 @@ func (m *measurement) smallSize(ctx context.Context, name string, h history, mor
 	if _, err := n.start(ctx); err != nil {
 		return err
 	}
-	if _, err := inBatches.send(ctx, n, load.Options{Count: more / inBatches.keysPerCall}); err != nil {
+	if _, err := inBatches.send(ctx, n, harness.LoadOptions{Count: more / inBatches.keysPerCall}); err != nil {
 		return err
 	}
 	if err := m.erase(ctx, n); err != nil { // A node purges a table of this size every hour.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/load"
 )
 
 const (
@@ -26,8 +26,8 @@ const (
 )
 
 var (
-	payment       = load.Charge(150)
-	charge        = load.Charge(300)
+	payment       = harness.ChargeResponse(150)
+	charge        = harness.ChargeResponse(300)
 	escapedCharge = charge.Escaped()
 
 	errRefused = errors.New("refused")
@@ -124,14 +124,14 @@ func (s *service) throughAPI(ctx context.Context, c *caller, i int) error {
 
 // appendReserve appends the members of a reserve, and the end of their object.
 func (s *service) appendReserve(b []byte, i int) []byte {
-	b = s.data.Append(append(b, `"fingerprint":"`...), load.Fingerprint, i)
-	b = s.data.Append(append(b, `","owner":"`...), load.Owner, i)
+	b = s.data.Append(append(b, `"fingerprint":"`...), harness.Fingerprint, i)
+	b = s.data.Append(append(b, `","owner":"`...), harness.Owner, i)
 	return append(b, `"}`...)
 }
 
 // appendCancel does the same for the release of a reserve whose result was lost.
 func (s *service) appendCancel(b []byte, i int) []byte {
-	b = s.data.Append(append(b, `"owner":"`...), load.Owner, i)
+	b = s.data.Append(append(b, `"owner":"`...), harness.Owner, i)
 	return append(b, `"}`...)
 }
 
@@ -168,7 +168,7 @@ func (c *caller) complete(ctx context.Context) error {
 		if err == nil || !temporary {
 			return err
 		}
-		if err := load.Sleep(ctx, retryDelay); err != nil {
+		if err := harness.Sleep(ctx, retryDelay); err != nil {
 			return fmt.Errorf("completing a key: %w", err)
 		}
 	}

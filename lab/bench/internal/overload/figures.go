@@ -3,7 +3,7 @@ package overload
 import (
 	"fmt"
 
-	"github.com/onced/onced/internal/histogram"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/report"
 )
 
@@ -41,7 +41,7 @@ func (f figures) addOutcomes(l *openLoop, rate, peak, seconds float64) {
 	f.addLatency("generator's lag", &l.lag)
 }
 
-func (f figures) addLatency(name string, h *histogram.Histogram) {
+func (f figures) addLatency(name string, h *harness.Histogram) {
 	if h.Count() > 0 {
 		f.add(report.Metric{Name: name + ", p50", Unit: "ms"}, milliseconds(h, 0.5))
 		f.add(report.Metric{Name: name + ", p99", Unit: "ms"}, milliseconds(h, 0.99))

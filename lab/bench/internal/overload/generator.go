@@ -7,8 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced/internal/histogram"
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 const (
@@ -35,7 +34,7 @@ func (g *generator) pay(ctx context.Context, c *caller) error {
 }
 
 // closedLoop lets each caller start its next payment when the last one has ended.
-func (g *generator) closedLoop(ctx context.Context, callers int, d time.Duration) load.Result {
+func (g *generator) closedLoop(ctx context.Context, callers int, d time.Duration) harness.LoadResult {
 	ctx, cancel := context.WithTimeout(ctx, d+drainTime)
 	defer cancel()
 	callers = max(callers/g.size, 1)
@@ -43,16 +42,16 @@ func (g *generator) closedLoop(ctx context.Context, callers int, d time.Duration
 	for i := range all {
 		all[i].addr = g.addr
 	}
-	return load.Run(ctx, load.Options{Callers: callers, Duration: d}, func(ctx context.Context, caller, _ int) error {
+	return harness.RunLoad(ctx, harness.LoadOptions{Callers: callers, Duration: d}, func(ctx context.Context, caller, _ int) error {
 		return g.pay(ctx, &all[caller])
 	})
 }
 
 // outcomes counts each arrival once. Latencies begin at the scheduled arrival.
 type outcomes struct {
-	successes, refusals, failures histogram.Histogram
+	successes, refusals, failures harness.Histogram
 	unsent                        atomic.Int64
-	lag                           histogram.Histogram // until a caller has taken an arrival
+	lag                           harness.Histogram // until a caller has taken an arrival
 }
 
 func (o *outcomes) add(latency time.Duration, err error) {

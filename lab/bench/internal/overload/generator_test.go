@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -32,7 +32,7 @@ func TestOpenLoopCountsEachArrivalOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testenv.InVirtualTime(t, func(t *testing.T) {
 				g := &generator{size: 1, operate: func(ctx context.Context, _ *caller, _ int) error {
-					return errors.Join(load.Sleep(ctx, c.latency), c.err)
+					return errors.Join(harness.Sleep(ctx, c.latency), c.err)
 				}}
 				l := newOpenLoop()
 				l.run(t.Context(), g, 100, time.Second, 20)

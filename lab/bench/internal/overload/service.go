@@ -5,18 +5,18 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/internal/harness"
 )
 
 // service accepts every payment, and counts how often each one has run.
 type service struct {
-	data load.Data
+	data harness.Data
 
 	mu   sync.Mutex
 	runs map[int]int
 }
 
-func newService() *service { return &service{data: load.NewData(), runs: map[int]int{}} }
+func newService() *service { return &service{data: harness.NewData(), runs: map[int]int{}} }
 
 func (s *service) handle(r *fasthttp.RequestCtx) {
 	i, err := fasthttp.ParseUint(r.Request.Header.Peek(numberHeader))

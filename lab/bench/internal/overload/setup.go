@@ -16,17 +16,17 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/system"
-	"github.com/onced/onced/lab/nodes"
 )
 
 // setup is a new cluster with a service, and a generator for one of its entries.
 type setup struct {
 	generator
 	service *service
-	cluster *nodes.Cluster
-	leader  *nodes.Node
-	gateway nodes.Node // runs only for the entry standalone
+	cluster *harness.Cluster
+	leader  *harness.Node
+	gateway harness.Node // runs only for the entry standalone
 }
 
 // withSetup starts a setup, warms it up, calls measure, and removes the setup.
@@ -45,7 +45,7 @@ func (o Options) withSetup(ctx context.Context, entry string, v Version, measure
 	s := &setup{generator: generator{size: 1}, service: newService()}
 	go fasthttp.Serve(upstream, s.service.handle)
 
-	if s.cluster, err = nodes.New(nodes.Options{Binary: v.Binary, Dir: dir, Count: 3}); err != nil {
+	if s.cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: v.Binary, Dir: dir, Count: 3}); err != nil {
 		return err
 	}
 	for _, n := range s.cluster.Nodes {
@@ -65,11 +65,11 @@ func (o Options) withSetup(ctx context.Context, entry string, v Version, measure
 	return measure(s)
 }
 
-func gatewaySettings(addr string, upstream net.Addr) nodes.Settings {
-	return nodes.Settings{
+func gatewaySettings(addr string, upstream net.Addr) harness.Settings {
+	return harness.Settings{
 		"addr": addr, "service": "shop", "upstream": "http://" + upstream.String(),
 		"account": "header:" + system.AccountHeader,
-		"routes":  []nodes.Settings{{"match": "POST /charge", "wait": "30s"}},
+		"routes":  []harness.Settings{{"match": "POST /charge", "wait": "30s"}},
 	}
 }
 
@@ -105,11 +105,11 @@ func (s *setup) start(ctx context.Context, entry string, upstream net.Addr) (err
 // startGateway starts a standalone gateway on s.addr.
 func (s *setup) startGateway(ctx context.Context, upstream net.Addr) (err error) {
 	g := &s.gateway
-	if g.API, err = nodes.FreeAddr(); err != nil {
+	if g.API, err = harness.FreeAddr(); err != nil {
 		return err
 	}
 	config, secret := g.Data+".yaml", g.Data+".secret"
-	settings, err := json.Marshal(nodes.Settings{
+	settings, err := json.Marshal(harness.Settings{
 		"nodes": strings.Join(s.cluster.URLs(), ","), "http_addr": g.API,
 		"gateway_secret_file": secret, "gateway": gatewaySettings(s.addr, upstream),
 	})

@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/onced/onced/internal/histogram"
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/system"
 )
 
@@ -88,6 +88,6 @@ func (l *openLoop) printProgress(w io.Writer, stop <-chan struct{}) {
 	}
 }
 
-func milliseconds(h *histogram.Histogram, quantile float64) float64 {
+func milliseconds(h *harness.Histogram, quantile float64) float64 {
 	return h.Quantile(quantile).Seconds() * 1000
 }

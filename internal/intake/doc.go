@@ -1,0 +1,3 @@
+// Package intake decides which work a process turns away or postpones: new keys while the cluster is in trouble, the
+// reserves of a tenant above its limits, calls that have waited through a pause, and scans in the background.
+package intake

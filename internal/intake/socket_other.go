@@ -1,0 +1,5 @@
+//go:build !linux && !darwin
+
+package intake
+
+func hasEnded(int) bool { return false }

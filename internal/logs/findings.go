@@ -1,0 +1,74 @@
+package logs
+
+import (
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/onced/onced"
+)
+
+// This file keeps the lasting problems of a process. Whoever notices one sets it on the [Board]. From there it
+// reaches the log, the metrics, and for a node also onced status and the console.
+
+// Findings contains at most one finding of each kind. It is safe for concurrent use, and is a prometheus.Collector.
+type Findings struct {
+	log *slog.Logger
+
+	mu   sync.Mutex
+	list []onced.Finding // oldest first
+}
+
+// NewFindings returns an empty Board.
+func NewFindings(log *slog.Logger) *Findings { return &Findings{log: log} }
+
+// Set adds a finding, or replaces its text. An empty text removes it. Only the beginning and the end are logged.
+func (b *Findings) Set(kind onced.FindingKind, text string) {
+	switch was := b.replace(kind, text); {
+	case !was && text != "":
+		b.log.Warn(text, "finding", string(kind))
+	case was && text == "":
+		b.log.Info("a problem has ended", "finding", string(kind))
+	}
+}
+
+func (b *Findings) replace(kind onced.FindingKind, text string) (was bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	i := slices.IndexFunc(b.list, func(f onced.Finding) bool { return f.Kind == kind })
+	switch {
+	case i >= 0 && text == "":
+		b.list = slices.Delete(b.list, i, i+1)
+	case i >= 0:
+		b.list[i].Text = text
+	case text != "":
+		b.list = append(b.list, onced.Finding{Kind: kind, Text: text})
+	}
+	return i >= 0
+}
+
+// List returns the findings, oldest first.
+func (b *Findings) List() []onced.Finding {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.list)
+}
+
+var gauge = prometheus.NewDesc("onced_finding", "1 while this process reports a problem of this kind. Each kind has an alert.", []string{"kind"}, nil)
+
+// Describe implements prometheus.Collector.
+func (b *Findings) Describe(descs chan<- *prometheus.Desc) { descs <- gauge }
+
+// Collect implements prometheus.Collector.
+func (b *Findings) Collect(metrics chan<- prometheus.Metric) {
+	reported := onced.MemberInfo{Findings: b.List()}
+	for _, kind := range onced.FindingKinds {
+		value := 0.0
+		if reported.Reports(kind) {
+			value = 1
+		}
+		metrics <- prometheus.MustNewConstMetric(gauge, prometheus.GaugeValue, value, string(kind))
+	}
+}

@@ -1,5 +1,0 @@
-//go:build !linux && !darwin
-
-package pause
-
-func hasEnded(int) bool { return false }
