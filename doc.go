@@ -19,11 +19,10 @@
 // depend only on this interface, so they work with either.
 //
 // The table has one [Record] for each key in use. The record's [Token] proves who holds the
-// reservation. Package fsm implements the state transitions, which docs/spec.md specifies. [History] returns
-// who settled a record and how often its response was replayed.
+// reservation. Package fsm implements the state transitions, which docs/spec.md specifies.
 //
-// [Values] is a separate table for applications that keep their idempotency keys in Redis. The Redis port
-// serves it, and operators see its operations in progress as [Markers].
+// [Subject] and [Payment] relate the keys of one order, a [Lookup] settles an unknown outcome, and a [Step] or a [Call]
+// lets an operation resume. Most programs use these through package client.
 //
 // This package imports only the standard library and does no I/O.
 package onced

@@ -1,12 +1,14 @@
 package onced
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -103,31 +105,12 @@ func (r EraseRequest) Validate() error {
 		tenantErr = CheckTenant(r.Tenant)
 	}
 	if database, isValue := strings.CutPrefix(r.Scope, MarkerScope); isValue {
-		keyErr = checkDatabase(database)
+		keyErr = CheckDatabase(database)
 	} else if byKey {
-		keyErr = checkID(ID{r.Tenant, r.Scope, r.Key})
+		keyErr = CheckID(ID{r.Tenant, r.Scope, r.Key})
 	}
-	return firstError(tenantErr, keyErr, ListRequest{Label: r.Label, LabelValue: r.LabelValue}.ValidateLabel(),
-		checkText("account", r.Account, MaxAccount), checkWhy(r.Who, r.Reason))
-}
-
-// DecisionErased is the action of a Decision that has erased a record.
-const DecisionErased = "erased"
-
-// ErasedReason replaces each UnknownReason of an erased record.
-const ErasedReason = "the reason was erased"
-
-var erasedFingerprint = regexp.MustCompile(`^erased:[0-9a-f]{4}$`)
-
-// ErasedFingerprint returns what an erased record keeps of a fingerprint. With the whole one, anyone could test guesses of
-// the request. Its 16 bits do not identify a request, but nearly every other one with the same key still gets a conflict. It
-// is stored, so it must never change.
-func ErasedFingerprint(id ID, fingerprint string) string {
-	if fingerprint == "" || erasedFingerprint.MatchString(fingerprint) {
-		return fingerprint
-	}
-	sum := sha256.Sum256([]byte("onced erased fingerprint v1\n" + id.Tenant + "\n" + id.Scope + "\n" + string(id.Key) + "\n" + fingerprint))
-	return "erased:" + hex.EncodeToString(sum[:2])
+	return cmp.Or(tenantErr, keyErr, ListRequest{Label: r.Label, LabelValue: r.LabelValue}.ValidateLabel(),
+		CheckText("account", r.Account, MaxAccount), checkWhy(r.Who, r.Reason))
 }
 
 // ErasedHeader marks an erased response. Because its body is omitted, too, even clients that do not know the header report
@@ -283,8 +266,8 @@ func (s *Subject) erasedGuardDigest(g Guard) (digest string, erased bool) {
 	return storedDigest(s.Labels[g.Label], oneAtATimeDigest)
 }
 
-// validateErased is like Validate for the subject of an erased item. s can be nil.
-func (s *Subject) validateErased() error {
+// ValidateErased is like Validate for the subject of an erased item. s can be nil.
+func (s *Subject) ValidateErased() error {
 	if s == nil {
 		return nil
 	}
@@ -322,3 +305,17 @@ type PendingPurge struct {
 
 // Working reports whether the node will finish without help, so that it is worth waiting for.
 func (p PendingPurge) Working() bool { return !p.Down && !p.Stuck }
+
+// MarkerScope, followed by the number of a database, is the scope in which operators see the values of the Redis port.
+const MarkerScope = "onced:redis:"
+
+// Databases is the number of databases that clients of the Redis port can select.
+const Databases = 16
+
+// CheckDatabase returns a problem unless Redis clients can select the scope.
+func CheckDatabase(scope string) error {
+	if n, _ := strconv.Atoi(scope); n < 0 || n >= Databases || strconv.Itoa(n) != scope {
+		return Problemf(CodeInvalidRequest, "the scope of the value is %.40q; expected the number of a database, from 0 to %d", scope, Databases-1)
+	}
+	return nil
+}

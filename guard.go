@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // Guards lets an operator make an exception to a guard.
@@ -36,7 +35,7 @@ func (r AllowRequest) Validate() error {
 	if strings.TrimSpace(r.Reason) == "" {
 		return Problemf(CodeInvalidRequest, `the field "reason" is missing; it explains the change in the history`)
 	}
-	return firstError(checkID(r.ID), checkToken("token", r.Token, true), checkWhy(r.Who, r.Reason))
+	return cmp.Or(CheckID(r.ID), CheckToken("token", r.Token, true), checkWhy(r.Who, r.Reason))
 }
 
 // A stored response can have a header that tells guards whether the operation had an effect, whatever its status.
@@ -254,14 +253,14 @@ func (s *Subject) Validate() error {
 		return Problemf(CodeInvalidRequest, "the operation has %d labels; the maximum is %d", len(s.Labels), MaxLabels)
 	}
 	for _, name := range s.LabelNames() {
-		if err := firstError(CheckLabelName(name), CheckLabelValue(name, s.Labels[name])); err != nil {
+		if err := cmp.Or(CheckLabelName(name), CheckLabelValue(name, s.Labels[name])); err != nil {
 			return err
 		}
 	}
 	if a, b := s.OncePer, s.OneAtATime; a.Name != "" && a.Name == b.Name && a != b {
 		return Problemf(CodeInvalidRequest, "once_per and one_at_a_time both have the name %.80q, but they differ; give one of them another name", a.Name)
 	}
-	return firstError(s.checkGuard("once_per", s.OncePer), s.checkGuard("one_at_a_time", s.OneAtATime), s.checkOrder())
+	return cmp.Or(s.checkGuard("once_per", s.OncePer), s.checkGuard("one_at_a_time", s.OneAtATime), s.checkOrder())
 }
 
 func (s *Subject) checkGuard(option string, g Guard) error {
@@ -296,18 +295,7 @@ func CheckLabelValue(name, value string) error {
 		return nil
 	}
 	what := strings.TrimSpace("the value of the label " + name)
-	return firstError(checkLine(what, value, MaxLabelValue), Problemf(CodeInvalidRequest, "%s begins or ends with a space", what))
-}
-
-// checkLine returns a problem unless text consists of 1 to max bytes of UTF-8 without control characters.
-func checkLine(what, text string, max int) error {
-	switch {
-	case text == "":
-		return Problemf(CodeInvalidRequest, "%s is empty", what)
-	case utf8.ValidString(text) && strings.ContainsFunc(text, func(c rune) bool { return c < 0x20 || c == 0x7F }):
-		return Problemf(CodeInvalidRequest, "%s contains a control character", what)
-	}
-	return checkText(what, text, max)
+	return cmp.Or[error](checkLine(what, value, MaxLabelValue), Problemf(CodeInvalidRequest, "%s begins or ends with a space", what))
 }
 
 // validateSubject checks the Subject of a reserve.
@@ -326,7 +314,7 @@ func (r ListRequest) ValidateLabel() error {
 	case r.Label == "":
 		return CheckLabelValue("", r.LabelValue)
 	}
-	return firstError(CheckLabelName(r.Label), CheckLabelValue(r.Label, r.LabelValue))
+	return cmp.Or(CheckLabelName(r.Label), CheckLabelValue(r.Label, r.LabelValue))
 }
 
 // Repeat says that an operation has the same route and label as an earlier one with another key.
@@ -363,69 +351,3 @@ var repeatTexts = map[RepeatCause]string{
 
 // Text explains the cause to an operator.
 func (c RepeatCause) Text() string { return repeatTexts[c] }
-
-// MarkRepeats sets the Repeats of records that a list has found by the value of a label.
-func MarkRepeats(records []Record, value string) {
-	byTime := make([]*Record, len(records))
-	for i := range records {
-		byTime[i] = &records[i]
-	}
-	slices.SortStableFunc(byTime, func(a, b *Record) int {
-		return cmp.Or(cmp.Compare(a.CreatedAt, b.CreatedAt), cmp.Compare(a.Token, b.Token))
-	})
-	for i, r := range byTime {
-		for _, earlier := range slices.Backward(byTime[:i]) {
-			if r.isLike(earlier, LabelValue(value)) {
-				r.Repeats = &Repeat{earlier.ID, r.causeAfter(earlier)}
-				break
-			}
-		}
-	}
-}
-
-// isLike reports whether both records are the same kind of operation for the thing that value identifies. A guard knows that
-// best. Without one, another value of any label makes them different things.
-func (r *Record) isLike(other *Record, value string) bool {
-	if r.Subject == nil || other.Subject == nil {
-		return false
-	}
-	a, b := r.Subject, other.Subject
-	if a.HasOrder() && b.HasOrder() {
-		return a.Pays.Name == b.Pays.Name && SameLabelValue(a.Labels[a.Pays.Label], b.Labels[b.Pays.Label])
-	}
-	if a.OncePer != (Guard{}) && b.OncePer != (Guard{}) {
-		return a.OncePer.Name == b.OncePer.Name && SameLabelValue(a.Labels[a.OncePer.Label], b.Labels[b.OncePer.Label]) &&
-			(r.Tenant == other.Tenant || a.OncePer.AcrossAccounts)
-	}
-	shared := false
-	for name, v := range a.Labels {
-		if w, ok := b.Labels[name]; ok && !SameLabelValue(v, w) {
-			return false
-		}
-		shared = shared || SameLabelValue(v, value) && SameLabelValue(b.Labels[name], value)
-	}
-	sameKind := r.Route == other.Route && (r.Route != "" || r.Request == other.Request && r.Scope == other.Scope)
-	return shared && sameKind && (r.Tenant == other.Tenant || r.Request != "" && r.Request == other.Request)
-}
-
-func (r *Record) causeAfter(earlier *Record) RepeatCause {
-	wasUnknown := func(a Attempt) bool { return a.UnknownAt != 0 && a.UnknownAt <= r.CreatedAt }
-	hadEnded := earlier.CompletedAt != 0 && earlier.CompletedAt <= r.CreatedAt
-	switch {
-	case earlier.Allowed && hadEnded:
-		return RepeatAllowed
-	case (earlier.Declined || earlier.OrderStatus == OrderFailed) && hadEnded:
-		return RepeatAfterDecline
-	case earlier.State == StateUnknown && earlier.UnknownSince() <= r.CreatedAt, !hadEnded && slices.ContainsFunc(earlier.Attempts, wasUnknown):
-		return RepeatAfterUnknown
-	case !hadEnded:
-		return RepeatWhileRunning
-	case r.Tenant != earlier.Tenant:
-		return RepeatOtherAccount
-	case r.ErasedAt != 0 || earlier.ErasedAt != 0:
-		return RepeatErased
-	case r.Fingerprint == earlier.Fingerprint:
-		return RepeatSameRequest
-	}
-	return RepeatOtherRequest
-}

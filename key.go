@@ -19,9 +19,6 @@ const (
 	MaxTenantBytes    = 128
 )
 
-// InternalScope is the scope of onced's own records in each tenant.
-const InternalScope = "onced:gateway"
-
 // ID identifies a record. Tenants never share records.
 type ID struct {
 	Tenant string // valid according to CheckTenant
@@ -187,20 +184,10 @@ func CheckScope(scope string) error {
 	return nil
 }
 
-// A tag is TagMark and TagLength characters at the end of an owner. It corrects the fingerprint
-// (docs/internals/fingerprints.md#tags).
-const (
-	TagMark   = "~"
-	TagLength = 22 // 132 bits
-)
-
-// TagOf returns the tag at the end of an owner, or "".
-func TagOf(owner string) string {
-	if tag := owner[max(0, len(owner)-len(TagMark)-TagLength):]; len(tag) > TagLength && strings.HasPrefix(tag, TagMark) {
-		return tag
+// StoredKey returns the key for the value of a header that another system has stored, with or without its quotes.
+func StoredKey(value string) (Key, error) {
+	if value = strings.Trim(value, " \t"); strings.HasPrefix(value, `"`) {
+		return parseQuoted(value, MaxKeyBytes)
 	}
-	return ""
+	return checkKey(value, MaxKeyBytes)
 }
-
-// TagsDiffer reports whether both owners end with a tag, but not with the same one. Their requests then differ.
-func TagsDiffer(a, b string) bool { return TagOf(a) != "" && TagOf(b) != "" && TagOf(a) != TagOf(b) }

@@ -108,7 +108,7 @@ func (s *Subject) checkOrder() error {
 	if g.Name == s.OncePer.Name || g.Name == s.OneAtATime.Name {
 		return Problemf(CodeInvalidRequest, "the name %.80q belongs to pays; give the guard another name", g.Name)
 	}
-	return firstError(checkName("the name in pays", s.Pays.Name, maxPaymentName), s.checkGuard("pays", g))
+	return cmp.Or(checkName("the name in pays", s.Pays.Name, maxPaymentName), s.checkGuard("pays", g))
 }
 
 // validatePayment checks the Pays of a reserve.
@@ -126,13 +126,13 @@ func (r ReserveRequest) validatePayment() error {
 	case r.OnLapse == Retry:
 		return Problemf(CodeInvalidRequest, `"pays" cannot be used with "on_lapse":"retry", which pays again without proof`)
 	case p.Within != 0 && (p.Within < time.Millisecond || p.Within > MaxRetention):
-		return checkDuration("within", p.Within, time.Millisecond, MaxRetention)
+		return CheckDuration("within", p.Within, time.Millisecond, MaxRetention)
 	case p.Answer == OrderAnswer{}:
 		return nil
 	}
 	switch p.Answer.Status {
 	case OrderPaid, OrderUnpaid, OrderFailed, OrderPending, OrderUnknown, OrderDenied:
-		return checkToken("the token of the answer", p.Answer.Token, r.ObserveGuards)
+		return CheckToken("the token of the answer", p.Answer.Token, r.ObserveGuards)
 	}
 	return Problemf(CodeInvalidRequest, "the status of the order is %.40q; expected paid, unpaid, failed, pending, unknown, or denied", p.Answer.Status)
 }

@@ -185,3 +185,23 @@ func CodeOf(err error) Code {
 	}
 	return AsProblem(err).Code
 }
+
+// PendingProblem returns the error. stopped means that the operation waits for a person.
+func PendingProblem(stopped bool) *Problem {
+	if stopped {
+		return &Problem{
+			Code: CodePending, Retry: RetryStop,
+			Detail: "The request is stored, and waits for a person. Do not send it again with a new key.",
+		}
+	}
+	return &Problem{Code: CodePending, RetryAfter: time.Second, Detail: "The request is stored, and is being processed."}
+}
+
+// The values of onced.Problem.Refused.
+const (
+	RefusedOverload = "overload"
+	RefusedDisk     = "disk"
+	RefusedNoLeader = "no_leader" // It is the view of one node, so another one may accept the key.
+
+	RefusedTablesDiffer = "tables_differ"
+)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -216,7 +215,7 @@ func (k *call) unavailable(ctx context.Context) *onced.Problem {
 	}
 	p := &onced.Problem{Code: onced.CodeUnavailable, Detail: detail, RetryAfter: retryAfter}
 	if k.hurried && !k.uncertain {
-		p.Refused = intake.NoLeader
+		p.Refused = onced.RefusedNoLeader
 	}
 	return p
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -119,7 +118,7 @@ func TestLongOutageSparesPatientCalls(t *testing.T) {
 		n.set(always(refuse))
 		wantReserve(t, c, "first", 0, onced.CodeUnavailable, 9*time.Second, 10*time.Second)
 		err = wantReserve(t, c, "second", 0, onced.CodeUnavailable, 0, 0)
-		if refused := onced.AsProblem(err).Refused; refused != intake.NoLeader {
+		if refused := onced.AsProblem(err).Refused; refused != onced.RefusedNoLeader {
 			t.Errorf("got the reason %q", refused)
 		}
 		time.AfterFunc(3*time.Second, func() { n.set(always(deliver)) })

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -322,10 +323,10 @@ func TestGuardWaitsForItsTurn(t *testing.T) {
 type counts struct {
 	onced.Keeper
 	mu      sync.Mutex
-	results map[onced.ObservedResult]uint64
+	results map[reports.ObservedResult]uint64
 }
 
-func (c *counts) Report(_ context.Context, r onced.Report) error {
+func (c *counts) Report(_ context.Context, r reports.Report) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, count := range r.Observed {
@@ -336,7 +337,7 @@ func (c *counts) Report(_ context.Context, r onced.Report) error {
 
 func TestObservedGuard(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
-		keeper, handler := &counts{Keeper: newKeeper(), results: map[onced.ObservedResult]uint64{}}, respondingWith(402, "", "Onced-Outcome", "executed")
+		keeper, handler := &counts{Keeper: newKeeper(), results: map[reports.ObservedResult]uint64{}}, respondingWith(402, "", "Onced-Outcome", "executed")
 		h := shop(keeper, handler, observing, func(o *client.Options) { o.Optional = true })
 		for _, key := range []string{"a", "b", "b", ""} {
 			send(t, h, payOrder7, key, 402)

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // oneCluster is a Cluster without a status.
 type oneCluster struct{}
 
-func (oneCluster) Status(context.Context) onced.ClusterStatus { return onced.ClusterStatus{} }
+func (oneCluster) Status(context.Context) admin.ClusterStatus { return admin.ClusterStatus{} }
 func (oneCluster) Ready() error                               { return nil }
 func (oneCluster) Role() string                               { return "" }
 

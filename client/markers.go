@@ -5,20 +5,21 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/wire"
 )
 
-var _ onced.Markers = (*Client)(nil)
+var _ redistable.Markers = (*Client)(nil)
 
 const markersPath = "/v1/redis/markers"
 
-// ListMarkers implements onced.Markers.
+// ListMarkers implements redistable.Markers.
 func (c *Client) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
 	return c.list(ctx, markersPath, r)
 }
 
-// ResolveMarker implements onced.Markers.
-func (c *Client) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) error {
+// ResolveMarker implements redistable.Markers.
+func (c *Client) ResolveMarker(ctx context.Context, r redistable.ResolveMarkerRequest) error {
 	tenant, err := c.tenantOf(r.Tenant)
 	if err != nil {
 		return err

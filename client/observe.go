@@ -79,13 +79,13 @@ func (s *observer) observe(request *operation, next http.Handler) {
 	switch {
 	case errors.Is(err, errUnprotected):
 	case err != nil:
-		s.tally.add(o.route, onced.ObservedRefused)
+		s.tally.add(o.route, reports.ObservedRefused)
 	case isProtected(r, o.id) || observationOf(r, o.id) != nil: // The middleware is used twice.
 	case o.adapter.isRefused():
 		o.warnOfAdapter()
-		s.tally.add(o.route, onced.ObservedRefused)
+		s.tally.add(o.route, reports.ObservedRefused)
 	case s.stalled.Load() && s.reserving.Load() >= maxStalled:
-		s.tally.add(o.route, onced.ObservedUnrecorded)
+		s.tally.add(o.route, reports.ObservedUnrecorded)
 	default:
 		detached := context.Background() // Fiber reuses a request's context too.
 		if isServed(r) {
@@ -190,12 +190,12 @@ func (o *observation) record() {
 	s.reserving.Add(-1)
 	s.stalled.Store(time.Since(began) >= maxObserveDelay)
 	s.tally.add(o.route, result)
-	if failed := result == onced.ObservedUnrecorded; !s.failing.Swap(failed) && failed {
+	if failed := result == reports.ObservedUnrecorded; !s.failing.Swap(failed) && failed {
 		o.Logger.Warn("client: observed requests pass, but their keys are not recorded", "error", err)
 	}
 	close(o.counted)
 	if isRunning(err) && !o.follow() {
-		s.tally.add(o.route, onced.ObservedUnrecorded)
+		s.tally.add(o.route, reports.ObservedUnrecorded)
 	}
 	if !o.holds.Load() {
 		return
@@ -227,16 +227,16 @@ func (o *observation) reserve(wait time.Duration) error {
 }
 
 // resultOf returns what would have happened to a protected request after reserve has returned err.
-func (o *observation) resultOf(err error) onced.ObservedResult {
+func (o *observation) resultOf(err error) reports.ObservedResult {
 	switch {
 	case err != nil:
 		return reports.ResultOf(err)
 	case o.guarded:
-		return onced.ObservedGuarded
+		return reports.ObservedGuarded
 	case o.holds.Load():
-		return onced.ObservedFirst
+		return reports.ObservedFirst
 	}
-	return onced.ObservedReplayed
+	return reports.ObservedReplayed
 }
 
 // isRunning reports whether a reserve was refused because of an attempt that can still release the key.
@@ -264,7 +264,7 @@ func (o *observation) follow() bool {
 		default:
 		}
 		next := time.Now().Add(followWait / 4) // A node does not wait after a conflict or an error.
-		if err := o.reserve(followWait); !isRunning(err) && o.resultOf(err) != onced.ObservedUnrecorded {
+		if err := o.reserve(followWait); !isRunning(err) && o.resultOf(err) != reports.ObservedUnrecorded {
 			return true
 		}
 		time.Sleep(time.Until(next))

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -108,7 +109,7 @@ type reported struct {
 func receiveReports(n *network) *reported {
 	got, api := &reported{counts: map[string]uint64{}}, n.handler
 	n.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var report onced.Report
+		var report reports.Report
 		if r.URL.Path != "/v1/reports" || json.NewDecoder(r.Body).Decode(&report) != nil || len(report.Observed) > 100 {
 			api.ServeHTTP(w, r)
 			return
@@ -226,7 +227,7 @@ type routeCounter struct {
 	routes sync.Map
 }
 
-func (k *routeCounter) Report(_ context.Context, r onced.Report) error {
+func (k *routeCounter) Report(_ context.Context, r reports.Report) error {
 	for _, c := range r.Observed {
 		k.routes.Store(c.Route, true)
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/choice"
-	"github.com/onced/onced/internal/intake"
 )
 
 // This file decides when a call gives up before its deadline (spec §3.8). Probes in the background find out which nodes
@@ -57,7 +56,7 @@ func (k *call) outlasts(ctx context.Context, i int, reason string) bool {
 	if reason != "" && isNested(ctx) { // Its failure would leave the outer outcome unknown.
 		return true
 	}
-	if reason != intake.NoLeader {
+	if reason != onced.RefusedNoLeader {
 		return false
 	}
 	k.nodes[i].refusals++

@@ -42,9 +42,9 @@ func (r reserved) wantRefused(t *testing.T, reason string, limit time.Duration) 
 
 func TestTurnedAwayInBatch(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
-		c := newCombining(t, turnAway(intake.Overload, 2)).fill()
+		c := newCombining(t, turnAway(onced.RefusedOverload, 2)).fill()
 		for range 2 {
-			c.start(t.Context(), reserveOf("new"))().wantRefused(t, intake.Overload, 10*time.Millisecond)
+			c.start(t.Context(), reserveOf("new"))().wantRefused(t, onced.RefusedOverload, 10*time.Millisecond)
 		}
 		c.finish()
 		c.wantSent("new", batchPath, batchPath)
@@ -53,9 +53,9 @@ func TestTurnedAwayInBatch(t *testing.T) {
 
 func TestTurnedAwayBehindLoadBalancer(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
-		c := newCombining(t, turnAway(intake.NoLeader, 8+7), func(cfg *client.Config) { cfg.Nodes = threeNodes[:1] })
+		c := newCombining(t, turnAway(onced.RefusedNoLeader, 8+7), func(cfg *client.Config) { cfg.Nodes = threeNodes[:1] })
 		defer c.finish()
-		c.start(t.Context(), reserveOf("new"))().wantRefused(t, intake.NoLeader, 0)
+		c.start(t.Context(), reserveOf("new"))().wantRefused(t, onced.RefusedNoLeader, 0)
 		c.wantGranted(c.start(t.Context(), reserveOf("new"))(), 0)
 	})
 }
@@ -79,14 +79,14 @@ func TestTurnedAwayWhileOthersAreSilent(t *testing.T) {
 		}
 		r := reserveOf("new")
 		r.Wait = 30 * time.Second
-		c.start(t.Context(), r)().wantRefused(t, intake.NoLeader, 5*time.Second)
+		c.start(t.Context(), r)().wantRefused(t, onced.RefusedNoLeader, 5*time.Second)
 		released := make(chan error, 1)
 		go func() {
 			released <- c.Release(within(t, time.Hour), onced.ReleaseRequest{ID: keyOf("held"), Owner: "o"})
 		}()
 		for range 100 {
 			time.Sleep(700 * time.Millisecond)
-			c.start(t.Context(), r)().wantRefused(t, intake.NoLeader, 0)
+			c.start(t.Context(), r)().wantRefused(t, onced.RefusedNoLeader, 0)
 		}
 		back.Store(true)
 		time.Sleep(2 * time.Second)
@@ -96,7 +96,7 @@ func TestTurnedAwayWhileOthersAreSilent(t *testing.T) {
 }
 
 func TestTurnedAwayNestedCallKeepsTrying(t *testing.T) {
-	for _, reason := range []string{intake.Overload, intake.NoLeader} {
+	for _, reason := range []string{onced.RefusedOverload, onced.RefusedNoLeader} {
 		testenv.InVirtualTime(t, func(t *testing.T) {
 			c := newCombining(t, turnAway(reason, 9))
 			defer c.finish()
@@ -110,7 +110,7 @@ func TestTurnedAwayNestedCallKeepsTrying(t *testing.T) {
 
 func TestTurnedAwayRequestsShareLogLines(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
-		c := newCombining(t, turnAway(intake.Disk, 100))
+		c := newCombining(t, turnAway(onced.RefusedDisk, 100))
 		defer c.finish()
 		var log strings.Builder
 		handler := client.Middleware(c.Client, client.Options{

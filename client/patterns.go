@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/internal/reports"
 )
 
@@ -116,8 +115,8 @@ func (m *middleware) warnOfPattern(p *guardPattern, message string, attributes .
 	}
 }
 
-func (p *guardPattern) warning() onced.Warning {
-	return onced.Warning{Kind: "pattern", Subject: reports.ShortenName(p.text)}
+func (p *guardPattern) warning() reports.Warning {
+	return reports.Warning{Kind: "pattern", Subject: reports.ShortenName(p.text)}
 }
 
 // hasRouteIn reports whether h is a ServeMux that has a route, and not only a subtree, for an example of the pattern. r shows

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/reports"
 )
 
 // inbox has the warnings and the counts that the nodes of a network have accepted.
@@ -29,7 +30,7 @@ type inbox struct {
 func newInbox(n *network) *inbox {
 	in, api := &inbox{counts: map[string]uint64{}}, n.handler
 	n.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var report onced.Report
+		var report reports.Report
 		if r.URL.Path != "/v1/reports" || json.NewDecoder(r.Body).Decode(&report) != nil {
 			api.ServeHTTP(w, r)
 			return

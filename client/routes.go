@@ -4,33 +4,33 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/wire"
 )
 
-var _ onced.RouteTable = (*Client)(nil)
+var _ routelist.RouteTable = (*Client)(nil)
 
-// ListRoutes implements onced.RouteTable.
-func (c *Client) ListRoutes(ctx context.Context) (list onced.RouteList, err error) {
+// ListRoutes implements routelist.RouteTable.
+func (c *Client) ListRoutes(ctx context.Context) (list routelist.RouteList, err error) {
 	err = c.doPlain(ctx, &request{method: http.MethodGet, path: "/v1/routes"}, &list)
 	return list, err
 }
 
-// ClaimRoutes implements onced.RouteTable.
-func (c *Client) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (list onced.RouteList, err error) {
+// ClaimRoutes implements routelist.RouteTable.
+func (c *Client) ClaimRoutes(ctx context.Context, claims []routelist.RouteClaim) (list routelist.RouteList, err error) {
 	body := wire.EncodePlain(wire.Claims{Routes: claims})
 	err = c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes", body: body}, &list)
 	return list, err
 }
 
-// AcceptRoutes implements onced.RouteTable.
-func (c *Client) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced.Acceptance, error) {
+// AcceptRoutes implements routelist.RouteTable.
+func (c *Client) AcceptRoutes(ctx context.Context, r routelist.AcceptRequest) ([]routelist.Acceptance, error) {
 	var accepted wire.Accepted
 	err := c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes/accept", body: wire.EncodePlain(r)}, &accepted)
 	return accepted.Routes, err
 }
 
-// EndGaps implements onced.RouteTable.
+// EndGaps implements routelist.RouteTable.
 func (c *Client) EndGaps(ctx context.Context, digests []string) error {
 	body := wire.EncodePlain(wire.GapEnd{Digests: digests, All: len(digests) == 0})
 	return c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/gap/end", body: body}, &struct{}{})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // StepOptions configures Step.
@@ -91,7 +92,7 @@ func performStep[T any](ctx context.Context, s *steps, t *task, fn func(context.
 func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 	of := s.template
 	r := onced.ReserveRequest{
-		ID:    onced.ID{Tenant: of.Request.Tenant, Scope: onced.StepScope, Key: onced.StepKey(s.seed, name)},
+		ID:    onced.ID{Tenant: of.Request.Tenant, Scope: onced.StepScope, Key: stored.StepKey(s.seed, name)},
 		Step:  &onced.Step{Name: name, Key: of.Request.Key, Scope: of.Request.Scope, Token: s.token},
 		Lease: of.Request.Lease, OnLapse: o.OnLapse, Timeout: cmp.Or(o.Timeout, of.Request.Timeout),
 	}

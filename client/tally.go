@@ -19,12 +19,12 @@ const (
 
 // tally has the counts and the warnings of middleware, and reports them in the background from the first one on.
 type tally struct {
-	reporter onced.Reporter // nil = the counts are not reported
-	sending  sync.Mutex     // held during a report
+	reporter reports.Reporter // nil = the counts are not reported
+	sending  sync.Mutex       // held during a report
 
 	mu       sync.Mutex
-	routes   map[string]map[onced.ObservedResult]uint64 // what is not reported yet
-	warnings map[onced.Warning]bool
+	routes   map[string]map[reports.ObservedResult]uint64 // what is not reported yet
+	warnings map[reports.Warning]bool
 	timer    *time.Timer // nil until there is something to report
 	closed   bool
 }
@@ -34,7 +34,7 @@ func tallyOf(keeper onced.Keeper) *tally {
 	if c, ok := keeper.(*Client); ok {
 		return &c.tally
 	}
-	reporter, _ := keeper.(onced.Reporter)
+	reporter, _ := keeper.(reports.Reporter)
 	return &tally{reporter: reporter}
 }
 
@@ -44,34 +44,34 @@ func (t *tally) start() bool {
 		return false
 	}
 	if t.timer == nil {
-		t.routes, t.warnings = map[string]map[onced.ObservedResult]uint64{}, map[onced.Warning]bool{}
+		t.routes, t.warnings = map[string]map[reports.ObservedResult]uint64{}, map[reports.Warning]bool{}
 		t.timer = time.AfterFunc(0, t.tick)
 	}
 	return true
 }
 
-func (t *tally) add(route string, result onced.ObservedResult) {
+func (t *tally) add(route string, result reports.ObservedResult) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.start() {
 		return
 	}
-	route = strings.ToValidUTF8(route[:min(len(route), onced.MaxReportNameBytes)], "")
-	if t.routes[route] == nil && len(t.routes) >= onced.MaxReportEntries-1 {
+	route = strings.ToValidUTF8(route[:min(len(route), reports.MaxReportNameBytes)], "")
+	if t.routes[route] == nil && len(t.routes) >= reports.MaxReportEntries-1 {
 		route = reports.Other
 	}
 	if t.routes[route] == nil {
-		t.routes[route] = map[onced.ObservedResult]uint64{}
+		t.routes[route] = map[reports.ObservedResult]uint64{}
 	}
 	t.routes[route][result]++
 }
 
 // warn sends a warning at once, and repeats it until it is withdrawn.
-func (t *tally) warn(w onced.Warning) {
+func (t *tally) warn(w reports.Warning) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	started := t.timer != nil
-	if !t.start() || len(t.warnings) == onced.MaxReportEntries {
+	if !t.start() || len(t.warnings) == reports.MaxReportEntries {
 		return
 	}
 	if t.warnings[w] = true; started {
@@ -79,7 +79,7 @@ func (t *tally) warn(w onced.Warning) {
 	}
 }
 
-func (t *tally) withdraw(w onced.Warning) {
+func (t *tally) withdraw(w reports.Warning) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.warnings, w)
@@ -117,7 +117,7 @@ func (t *tally) send(ctx context.Context) {
 	warnings := slices.Collect(maps.Keys(t.warnings))
 	t.mu.Unlock()
 	if len(warnings) > 0 {
-		_ = t.reporter.Report(ctx, onced.Report{Warnings: warnings})
+		_ = t.reporter.Report(ctx, reports.Report{Warnings: warnings})
 	}
 	t.sendCounts(ctx)
 }
@@ -126,12 +126,12 @@ func (t *tally) send(ctx context.Context) {
 // comes first because a node that hangs can process a report later, and would count it twice.
 func (t *tally) sendCounts(ctx context.Context) {
 	routes, counts := t.unreported()
-	if len(routes) == 0 || t.reporter.Report(ctx, onced.Report{Observed: routes}) != nil {
+	if len(routes) == 0 || t.reporter.Report(ctx, reports.Report{Observed: routes}) != nil {
 		return
 	}
 	for len(counts) > 0 {
-		part := counts[:min(len(counts), onced.MaxReportEntries)]
-		if t.reporter.Report(ctx, onced.Report{Observed: part}) != nil {
+		part := counts[:min(len(counts), reports.MaxReportEntries)]
+		if t.reporter.Report(ctx, reports.Report{Observed: part}) != nil {
 			return
 		}
 		counts = counts[len(part):]
@@ -144,14 +144,14 @@ func (t *tally) sendCounts(ctx context.Context) {
 }
 
 // unreported returns an announcement of each route, and the counts that are not 0.
-func (t *tally) unreported() (routes, counts []onced.ObservedCount) {
+func (t *tally) unreported() (routes, counts []reports.ObservedCount) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for route, results := range t.routes {
-		routes = append(routes, onced.ObservedCount{Route: route, Result: onced.ObservedFirst})
+		routes = append(routes, reports.ObservedCount{Route: route, Result: reports.ObservedFirst})
 		for result, count := range results {
 			if count > 0 {
-				counts = append(counts, onced.ObservedCount{Route: route, Result: result, Count: count})
+				counts = append(counts, reports.ObservedCount{Route: route, Result: result, Count: count})
 			}
 		}
 	}

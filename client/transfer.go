@@ -5,14 +5,14 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
-var _ onced.Transfer = (*Client)(nil)
+var _ admin.Transfer = (*Client)(nil)
 
-// Import implements onced.Transfer. It does not send r.MaxKeys, because the nodes determine the quota.
-func (c *Client) Import(ctx context.Context, r onced.ImportRequest) (outcomes []onced.ImportOutcome, err error) {
+// Import implements admin.Transfer. It does not send r.MaxKeys, because the nodes determine the quota.
+func (c *Client) Import(ctx context.Context, r admin.ImportRequest) (outcomes []admin.ImportOutcome, err error) {
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -23,8 +23,8 @@ func (c *Client) Import(ctx context.Context, r onced.ImportRequest) (outcomes []
 	return outcomes, err
 }
 
-// Export implements onced.Transfer.
-func (c *Client) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
+// Export implements admin.Transfer.
+func (c *Client) Export(ctx context.Context, cursor string) (admin.ExportResult, error) {
 	path := "/v1/export"
 	if cursor != "" {
 		path += "?cursor=" + url.QueryEscape(cursor)

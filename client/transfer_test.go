@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -25,7 +26,7 @@ func TestImportBeforeUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close(t.Context())
-	if _, err := c.Import(t.Context(), onced.ImportRequest{}); err == nil || calls.Load() != 1 {
+	if _, err := c.Import(t.Context(), admin.ImportRequest{}); err == nil || calls.Load() != 1 {
 		t.Errorf("got the error %v after %d calls, want an error after 1", err, calls.Load())
 	}
 }

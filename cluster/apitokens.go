@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/store"
 )
@@ -26,7 +27,7 @@ const (
 	minTokenPatience = 5 * time.Second
 )
 
-var _ onced.APITokens = (*tokenView)(nil)
+var _ admin.APITokens = (*tokenView)(nil)
 
 // tokenView has the calls about API tokens, and knows how current the tokens in this node's table are. Node embeds it, so its
 // exported methods are public.
@@ -64,8 +65,8 @@ func (n *Node) refuseOpenNode() error {
 	return nil
 }
 
-// FindAPIToken implements onced.APITokens.
-func (v *tokenView) FindAPIToken(ctx context.Context, digest onced.TokenDigest) (*onced.APIToken, error) {
+// FindAPIToken implements admin.APITokens.
+func (v *tokenView) FindAPIToken(ctx context.Context, digest admin.TokenDigest) (*admin.APIToken, error) {
 	arrived := time.Now()
 	var giveUp <-chan time.Time
 	var request uint64 // 0 until it waits
@@ -73,7 +74,7 @@ func (v *tokenView) FindAPIToken(ctx context.Context, digest onced.TokenDigest) 
 		c, changed := v.confirmed.Get()
 		if current := request != 0 && c.requests >= request; current || arrived.Sub(c.started) < tokenStaleness {
 			// Any other token may have been created or confirmed on another node a moment ago.
-			if t := v.table.Meta().APITokens.Find(digest, c.clusterTime()); current || t != nil && t.State == onced.APITokenActive {
+			if t := v.table.Meta().APITokens.Find(digest, c.clusterTime()); current || t != nil && t.State == admin.APITokenActive {
 				return t, nil
 			}
 		}
@@ -142,28 +143,28 @@ func (v *tokenView) reportSuspendedTokens(c confirmation) {
 		return
 	}
 	text := ""
-	if count := v.table.Meta().APITokens.Count(onced.APITokenSuspended, c.now); count > 0 {
+	if count := v.table.Meta().APITokens.Count(admin.APITokenSuspended, c.now); count > 0 {
 		text = fmt.Sprintf("a restore or a recovery has suspended API tokens (%d), because it may have lost their revocation: "+
 			"check them with onced token list, and run onced token confirm or onced token revoke", count)
 	}
-	v.findings.Set(onced.FindingSuspendedTokens, text)
+	v.findings.Set(admin.FindingSuspendedTokens, text)
 }
 
-// ListAPITokens implements onced.APITokens.
-func (v *tokenView) ListAPITokens(ctx context.Context) (onced.APITokenList, error) {
+// ListAPITokens implements admin.APITokens.
+func (v *tokenView) ListAPITokens(ctx context.Context) (admin.APITokenList, error) {
 	ctx, cancel := v.node.WithRequestTimeout(ctx)
 	defer cancel()
 	now, err := v.node.WaitForLeaderIndex(ctx)
 	if err != nil {
-		return onced.APITokenList{}, keys.Unavailable(fmt.Errorf("reading the tokens: %w", err))
+		return admin.APITokenList{}, keys.Unavailable(fmt.Errorf("reading the tokens: %w", err))
 	}
 	return v.table.Meta().APITokens.At(now), nil
 }
 
-// ChangeAPITokens implements onced.APITokens.
-func (v *tokenView) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
+// ChangeAPITokens implements admin.APITokens.
+func (v *tokenView) ChangeAPITokens(ctx context.Context, change admin.APITokenChange) (admin.APITokenList, error) {
 	if _, _, err := v.node.Submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
-		return onced.APITokenList{}, err
+		return admin.APITokenList{}, err
 	}
 	return v.ListAPITokens(ctx)
 }

@@ -8,9 +8,10 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
 )
 
-func (c *virtualCluster) changeTokens(i int, change onced.APITokenChange) onced.APITokenList {
+func (c *virtualCluster) changeTokens(i int, change admin.APITokenChange) admin.APITokenList {
 	c.t.Helper()
 	list, err := c.nodes[i].ChangeAPITokens(context.Background(), change)
 	if err != nil {
@@ -21,16 +22,16 @@ func (c *virtualCluster) changeTokens(i int, change onced.APITokenChange) onced.
 
 func (c *virtualCluster) createToken(i int, number byte, expiresAt onced.Instant) onced.Instant {
 	c.t.Helper()
-	token := &onced.APIToken{Digest: onced.TokenDigest{number}, Name: string('a' + number), Roles: []string{"client"}, ExpiresAt: expiresAt}
-	return c.changeTokens(i, onced.APITokenChange{Create: token}).Now
+	token := &admin.APIToken{Digest: admin.TokenDigest{number}, Name: string('a' + number), Roles: []string{"client"}, ExpiresAt: expiresAt}
+	return c.changeTokens(i, admin.APITokenChange{Create: token}).Now
 }
 
 // checkToken verifies a token's state on a node, which can also be "unknown" or "unavailable". It returns how long that took.
-func (c *virtualCluster) checkToken(i int, number byte, want onced.APITokenState) time.Duration {
+func (c *virtualCluster) checkToken(i int, number byte, want admin.APITokenState) time.Duration {
 	c.t.Helper()
-	start, got := time.Now(), onced.APITokenState("unknown")
-	if t, err := c.nodes[i].FindAPIToken(context.Background(), onced.TokenDigest{number}); err != nil {
-		got = onced.APITokenState(onced.CodeOf(err))
+	start, got := time.Now(), admin.APITokenState("unknown")
+	if t, err := c.nodes[i].FindAPIToken(context.Background(), admin.TokenDigest{number}); err != nil {
+		got = admin.APITokenState(onced.CodeOf(err))
 	} else if t != nil {
 		got = t.State
 	}
@@ -49,23 +50,23 @@ func TestAPITokensOnAllNodes(t *testing.T) {
 		for number := range byte(3) {
 			now = c.createToken(int(number), number, 0)
 			for i := range c.nodes {
-				c.checkToken(i, number, onced.APITokenActive)
+				c.checkToken(i, number, admin.APITokenActive)
 			}
 		}
 		c.createToken(0, 3, now.Add(5*time.Second))
-		c.changeTokens(0, onced.APITokenChange{Revoke: []onced.TokenDigest{{0}}})
+		c.changeTokens(0, admin.APITokenChange{Revoke: []admin.TokenDigest{{0}}})
 		time.Sleep(time.Second)
 		for i := range c.nodes {
-			c.checkToken(i, 0, onced.APITokenRevoked)
-			if took := c.checkToken(i, 3, onced.APITokenActive); took != 0 {
+			c.checkToken(i, 0, admin.APITokenRevoked)
+			if took := c.checkToken(i, 3, admin.APITokenActive); took != 0 {
 				c.t.Errorf("an active token waited for %v", took)
 			}
 		}
 		time.Sleep(4100 * time.Millisecond)
 		c.restart(1)
 		for i := range c.nodes {
-			c.checkToken(i, 3, onced.APITokenExpired)
-			c.checkToken(i, 1, onced.APITokenActive)
+			c.checkToken(i, 3, admin.APITokenExpired)
+			c.checkToken(i, 1, admin.APITokenActive)
 		}
 	})
 }
@@ -81,7 +82,7 @@ func TestAPITokensWhileCutOff(t *testing.T) {
 				alone = c.follower()
 			}
 			other := (alone + 1) % 3
-			c.checkToken(alone, 0, onced.APITokenActive)
+			c.checkToken(alone, 0, admin.APITokenActive)
 			c.cutOff(alone)
 			var calls sync.WaitGroup
 			calls.Go(func() { c.checkToken(alone, 1, "unavailable") })
@@ -91,7 +92,7 @@ func TestAPITokensWhileCutOff(t *testing.T) {
 			})
 			time.Sleep(5300 * time.Millisecond)
 			c.createToken(other, 1, 0)
-			c.changeTokens(other, onced.APITokenChange{Revoke: []onced.TokenDigest{{0}}})
+			c.changeTokens(other, admin.APITokenChange{Revoke: []admin.TokenDigest{{0}}})
 			for number := range byte(3) {
 				if took := c.checkToken(alone, number, "unavailable"); took != 0 {
 					c.t.Errorf("%s: the refusal took %v", role, took)
@@ -105,8 +106,8 @@ func TestAPITokensWhileCutOff(t *testing.T) {
 			c.net.Heal()
 			c.waitReady()
 			time.Sleep(time.Second)
-			c.checkToken(alone, 0, onced.APITokenRevoked)
-			c.checkToken(alone, 1, onced.APITokenActive)
+			c.checkToken(alone, 0, admin.APITokenRevoked)
+			c.checkToken(alone, 1, admin.APITokenActive)
 		})
 	}
 }
@@ -119,7 +120,7 @@ func TestAPITokensDuringElection(t *testing.T) {
 		c.cutOff(leader)
 		var calls sync.WaitGroup
 		for range 70 {
-			calls.Go(func() { c.checkToken((leader+1)%3, 0, onced.APITokenActive) })
+			calls.Go(func() { c.checkToken((leader+1)%3, 0, admin.APITokenActive) })
 			calls.Go(func() { c.checkToken((leader+2)%3, 1, "unknown") })
 			time.Sleep(100 * time.Millisecond)
 		}

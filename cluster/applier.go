@@ -14,8 +14,8 @@ import (
 	"github.com/onced/onced/cluster/internal/clock"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/internal/legacy"
-	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )
 

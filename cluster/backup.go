@@ -7,8 +7,8 @@ import (
 	"io"
 	"sync"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Backup opens a copy of the table that contains every write acknowledged before the call. With
@@ -16,7 +16,7 @@ import (
 // be open at a time, because the files in it use disk space.
 //
 // The error is the problem unavailable.
-func (n *Node) Backup(ctx context.Context, stale bool) (*onced.Backup, error) {
+func (n *Node) Backup(ctx context.Context, stale bool) (*admin.Backup, error) {
 	if !n.backingUp.CompareAndSwap(false, true) {
 		return nil, keys.Unavailable(errors.New("another backup of this node is running"))
 	}
@@ -30,7 +30,7 @@ func (n *Node) Backup(ctx context.Context, stale bool) (*onced.Backup, error) {
 	return b, nil
 }
 
-func (n *Node) openBackup(ctx context.Context, stale bool) (*onced.Backup, error) {
+func (n *Node) openBackup(ctx context.Context, stale bool) (*admin.Backup, error) {
 	if !stale {
 		ctx, cancel := n.withRequestTimeout(ctx)
 		defer cancel()
@@ -54,7 +54,7 @@ func (n *Node) openBackup(ctx context.Context, stale bool) (*onced.Backup, error
 	if err != nil {
 		return nil, err
 	}
-	return &onced.Backup{ReadCloser: b.ReadCloser, Size: b.Size, Index: b.Index, ClusterID: clusterID}, nil
+	return &admin.Backup{ReadCloser: b.ReadCloser, Size: b.Size, Index: b.Index, ClusterID: clusterID}, nil
 }
 
 // backupReader calls finish when it is closed.

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/internal/disk"
-	"github.com/onced/onced/internal/replicas"
 )
 
 // errBadEntry marks a failure that can be the same on every node, because a log entry causes it.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/catchup"
+	"github.com/onced/onced/internal/admin"
 )
 
 // pathKeepLog takes catchup.Needs in JSON.
@@ -29,7 +29,7 @@ func (n *Node) prepareCatchUp() {
 			}
 			return 0
 		},
-		Describe: func(m raft.Server) onced.MemberInfo {
+		Describe: func(m raft.Server) admin.MemberInfo {
 			s, _ := n.stateOf(n.ctx, n.bootstrapper.Seat().Locate(m)) // If the member is down, the copy fails too.
 			return s.MemberInfo
 		},
@@ -55,7 +55,7 @@ func (n *Node) watchLaggards(r *raft.Raft) {
 		needs, problem := n.laggards.Check(catchup.View{
 			Members: n.otherMembers(), Leading: r.State() == raft.Leader, Near: last - min(last, n.trailingEntries()/2), Space: n.diskSpace(),
 		})
-		n.findings.Set(onced.FindingCatchUp, problem)
+		n.findings.Set(admin.FindingCatchUp, problem)
 		if len(needs) > 0 {
 			n.askToKeepLog(needs)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 )
 
 // After a write, the leader writes a mark to the log, at which each node saves its checksum. It then asks the voters for

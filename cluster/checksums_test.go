@@ -15,7 +15,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/tamper"
 )
@@ -28,7 +29,7 @@ func shortLog(c *cluster.Config) { c.TrailingBytes = 1 }
 // compactLogs writes through the leader until the running nodes no longer have their present log.
 func (c *virtualCluster) compactLogs() {
 	c.t.Helper()
-	write := onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []onced.ValueWrite{{Key: "filler", Action: onced.SetValue}}}
+	write := redistable.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []redistable.ValueWrite{{Key: "filler", Action: redistable.SetValue}}}
 	for range 100 {
 		if _, err := c.nodes[c.leader()].WriteValues(context.Background(), write); err != nil {
 			c.t.Fatal(err)
@@ -77,7 +78,7 @@ func (c *virtualCluster) loseAndRetry(i int) time.Time {
 // incident returns the finding of node i about tables that differ, or "".
 func (c *virtualCluster) incident(i int) string {
 	for _, f := range c.nodes[i].Findings() {
-		if f.Kind == onced.FindingTablesDiffer {
+		if f.Kind == admin.FindingTablesDiffer {
 			return f.Text
 		}
 	}
@@ -216,7 +217,7 @@ func (c *virtualCluster) splitWithoutThird() (leader, follower, third int) {
 	c.loseAndRetry(leader)
 	time.Sleep(1100 * time.Millisecond)
 	c.checkIncident("start each node that is down")
-	c.checkRefusal(intake.TablesDiffer)
+	c.checkRefusal(onced.RefusedTablesDiffer)
 	return leader, follower, third
 }
 
@@ -240,9 +241,9 @@ func TestThirdNodeDecides(t *testing.T) {
 		c.start(leader)
 		c.start(follower)
 		c.waitReady()
-		c.checkRefusal(intake.TablesDiffer) // before the new leader's first comparison
+		c.checkRefusal(onced.RefusedTablesDiffer) // before the new leader's first comparison
 		time.Sleep(time.Minute)
-		c.checkRefusal(intake.TablesDiffer)
+		c.checkRefusal(onced.RefusedTablesDiffer)
 
 		c.start(third)
 		c.checkOutvoted(leader)
@@ -264,7 +265,7 @@ func TestCopyDoesNotDecide(t *testing.T) {
 		if err := errors.Join(c.nodes[leader].Err(), c.nodes[follower].Err()); err != nil || c.nodes[third].Ready() == nil {
 			t.Fatalf("got the error %v, and the third node has the state %v", err, c.nodes[third].Ready())
 		}
-		c.checkRefusal(intake.TablesDiffer)
+		c.checkRefusal(onced.RefusedTablesDiffer)
 		for _, i := range []int{leader, follower} { // Nothing could be committed afterward.
 			if err := c.nodes[follower].RemoveMember(context.Background(), c.peers[i].ID, true); !strings.Contains(fmt.Sprint(err), "first remove") {
 				t.Fatalf("removing %s before the third node: got the error %v", c.peers[i].ID, err)
@@ -294,7 +295,7 @@ func TestReplacementDoesNotDecide(t *testing.T) {
 		c.compactLogs()
 		c.startReplacement(third)
 		time.Sleep(90 * time.Second)
-		c.checkRefusal(intake.TablesDiffer)
+		c.checkRefusal(onced.RefusedTablesDiffer)
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/store"
 )
 

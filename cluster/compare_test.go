@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/tamper"
 )
@@ -37,13 +38,13 @@ func (c *virtualCluster) compare() (all replicas.Page) {
 func (c *virtualCluster) importKeys(count int) {
 	c.t.Helper()
 	for first := 0; first < count; first += 100 {
-		var items []onced.Item
+		var items []admin.Item
 		for i := first; i < first+100; i++ {
-			items = append(items, onced.Item{
+			items = append(items, admin.Item{
 				ID: id(fmt.Sprintf("k%04d", i)), State: onced.StateCompleted, Response: response("done"), ExpiresAt: onced.InstantOf(time.Now().Add(time.Hour)),
 			})
 		}
-		if _, err := c.nodes[0].Import(context.Background(), onced.ImportRequest{Items: items}); err != nil {
+		if _, err := c.nodes[0].Import(context.Background(), admin.ImportRequest{Items: items}); err != nil {
 			c.t.Fatal(err)
 		}
 	}

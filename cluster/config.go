@@ -9,13 +9,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/logs"
-	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // Peer is one of the cluster's first members.
@@ -54,11 +54,11 @@ type Config struct {
 
 	// Describe returns this node's version, API address, certificates, and traffic for the status of the cluster. It
 	// must not block. The node adds its start time and disk space. nil = nothing.
-	Describe func() onced.MemberInfo
+	Describe func() admin.MemberInfo
 	// Stopping reports whether the process is about to shut the node down, so that nobody counts on it. nil = never.
 	Stopping func() bool
 	// Inspect returns this node's settings and resources for Diagnose. nil = nothing.
-	Inspect func() (map[string]string, onced.Resources)
+	Inspect func() (map[string]string, admin.Resources)
 	// CheckResult returns an error if ResolveMarker must not replace a marker with a result, because the application
 	// would not take it as one. The default knows only the markers of some libraries.
 	CheckResult func(key string, marker, result []byte, now time.Time) error
@@ -90,7 +90,7 @@ func (c Config) withDefaults() Config {
 	c.maxLevel = cmp.Or(c.maxLevel, fsm.Version)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.CheckResult == nil {
-		c.CheckResult = marker.List(nil).CheckResult
+		c.CheckResult = redistable.MarkerList(nil).CheckResult
 	}
 	if c.Notices == nil {
 		c.Notices = logs.NewNotices()

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 const (
@@ -19,15 +19,15 @@ const (
 
 // Diagnose measures this node, and has the other members measure themselves. It takes up to 5 seconds, and needs
 // neither a leader nor a cluster. Members that do not respond are left out.
-func (n *Node) Diagnose(ctx context.Context) onced.Diagnosis {
+func (n *Node) Diagnose(ctx context.Context) admin.Diagnosis {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout+2*time.Second)
 	defer cancel()
 	peers := n.expectedPeers()
-	all := make([]onced.NodeDiagnosis, 1+len(peers))
+	all := make([]admin.NodeDiagnosis, 1+len(peers))
 	var calls sync.WaitGroup
 	for i, p := range peers {
 		calls.Go(func() {
-			var d onced.NodeDiagnosis
+			var d admin.NodeDiagnosis
 			if body, err := n.link.Call(ctx, p.Address, pathDiagnose, nil); err == nil && json.Unmarshal(body, &d) == nil {
 				all[1+i] = d
 			}
@@ -35,7 +35,7 @@ func (n *Node) Diagnose(ctx context.Context) onced.Diagnosis {
 	}
 	all[0] = n.diagnoseSelf(ctx)
 	calls.Wait()
-	return onced.Diagnosis{Nodes: slices.DeleteFunc(all, func(d onced.NodeDiagnosis) bool { return d.NodeID == "" })}
+	return admin.Diagnosis{Nodes: slices.DeleteFunc(all, func(d admin.NodeDiagnosis) bool { return d.NodeID == "" })}
 }
 
 // expectedPeers returns the other members or, until this node knows them, the nodes in its settings.
@@ -52,13 +52,13 @@ func (n *Node) expectedPeers() (peers []Peer) {
 	return slices.DeleteFunc(slices.Clone(n.cfg.Peers), func(p Peer) bool { return p.ID == n.cfg.NodeID })
 }
 
-func (n *Node) diagnoseSelf(ctx context.Context) onced.NodeDiagnosis {
+func (n *Node) diagnoseSelf(ctx context.Context) admin.NodeDiagnosis {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	state, peers := n.state(), n.expectedPeers()
-	d := onced.NodeDiagnosis{
+	d := admin.NodeDiagnosis{
 		NodeID: n.cfg.NodeID, ClusterID: n.ClusterID(), Version: state.Version, Certificates: state.Certificates,
-		Peers: make([]onced.PeerProbe, len(peers)), CanCreate: n.cfg.ClusterID == "" && n.cfg.Join == "",
+		Peers: make([]admin.PeerProbe, len(peers)), CanCreate: n.cfg.ClusterID == "" && n.cfg.Join == "",
 	}
 	if n.cfg.Inspect != nil {
 		d.Settings, d.Resources = n.cfg.Inspect()
@@ -67,7 +67,7 @@ func (n *Node) diagnoseSelf(ctx context.Context) onced.NodeDiagnosis {
 	for i, p := range peers {
 		probes.Go(func() {
 			roundTrip, offset, err := n.probe(ctx, p.Address)
-			d.Peers[i] = onced.PeerProbe{
+			d.Peers[i] = admin.PeerProbe{
 				ID: p.ID, Address: p.Address, Error: measureError(err), RoundTripMs: milliseconds(roundTrip), ClockOffsetMs: milliseconds(offset),
 			}
 		})
@@ -80,9 +80,9 @@ func (n *Node) diagnoseSelf(ctx context.Context) onced.NodeDiagnosis {
 	return d
 }
 
-func (n *Node) measureDisk() (onced.DiskDiagnosis, error) {
+func (n *Node) measureDisk() (admin.DiskDiagnosis, error) {
 	median, slowest, err := n.dir.MeasureSyncs()
-	return onced.DiskDiagnosis{SyncMedianMs: milliseconds(median), SyncMaxMs: milliseconds(slowest)}, err
+	return admin.DiskDiagnosis{SyncMedianMs: milliseconds(median), SyncMaxMs: milliseconds(slowest)}, err
 }
 
 // probe returns the round trip time to the node at addr, and how far its clock is ahead.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -135,9 +135,9 @@ func (n *Node) announceFull() {
 func (n *Node) reportFull() {
 	at := n.fullAt.Load()
 	if at != nil && time.Since(*at) < fullLease {
-		n.findings.Set(onced.FindingDisksFull, fullDetail+": add space, or wait until keys expire")
+		n.findings.Set(admin.FindingDisksFull, fullDetail+": add space, or wait until keys expire")
 	} else if n.fullAt.CompareAndSwap(at, nil) {
-		n.findings.Set(onced.FindingDisksFull, "")
+		n.findings.Set(admin.FindingDisksFull, "")
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/lab/memnet"
 )
 
@@ -79,7 +78,7 @@ func (c *virtualCluster) checkFull(i int, full, ready bool) {
 	c.t.Helper()
 	n, name := c.nodes[i], c.peers[i].ID
 	_, err := n.Reserve(c.t.Context(), onced.ReserveRequest{ID: id(name + time.Now().Format("0405")), Fingerprint: "f"})
-	refused := err != nil && onced.AsProblem(err).Refused == intake.Disk
+	refused := err != nil && onced.AsProblem(err).Refused == onced.RefusedDisk
 	if refused != full || (err != nil) != full {
 		c.t.Errorf("%s: Reserve() = %v, want a refusal: %t", name, err, full)
 	}
@@ -119,7 +118,7 @@ func (c *virtualCluster) checkStaysFull(duration time.Duration, nodes ...int) {
 	for start := time.Now(); time.Since(start) < duration; time.Sleep(100 * time.Millisecond) {
 		for _, i := range nodes {
 			_, err := c.nodes[i].Reserve(c.t.Context(), onced.ReserveRequest{ID: id("refused"), Fingerprint: "f"})
-			if err == nil || onced.AsProblem(err).Refused != intake.Disk {
+			if err == nil || onced.AsProblem(err).Refused != onced.RefusedDisk {
 				c.t.Fatalf("%s after %s: Reserve() = %v, want a refusal", c.peers[i].ID, time.Since(start), err)
 			}
 		}
@@ -249,7 +248,7 @@ func TestFullClusterIsFullAtItsStart(t *testing.T) {
 		time.Sleep(300 * time.Millisecond)
 		for i := range 2 {
 			_, err := c.nodes[i].Reserve(context.Background(), onced.ReserveRequest{ID: id("new"), Fingerprint: "f"})
-			if err == nil || onced.AsProblem(err).Refused != intake.Disk {
+			if err == nil || onced.AsProblem(err).Refused != onced.RefusedDisk {
 				t.Errorf("%s: got the error %v, want a refusal", c.peers[i].ID, err)
 			}
 		}

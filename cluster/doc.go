@@ -1,5 +1,5 @@
 // Package cluster runs a node of the cluster. A [Node] replicates the table of idempotency keys, and
-// the values of the Redis port, with Raft. It implements [onced.Keeper] and [onced.Values], and accepts
+// the values of the Redis port, with Raft. It implements [onced.Keeper] and [redistable.Values], and accepts
 // every call, whether or not it is the leader.
 //
 // The calls of the key table, such as Reserve and Complete, are in package internal/keys, which knows nothing

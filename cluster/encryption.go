@@ -12,26 +12,25 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/releases"
 )
 
 // Each node encrypts its own files, but it must be able to read the snapshots and backups of all others. So the leader names the
 // cluster's key in the log once all members have it, and admits no node without it. Each node then rewrites its files.
 
 // keyPatience is how long the members may have different first keys before that is a problem. A rolling restart that waits for a
-// healthy cluster must get through. What no rolling restart explains is a problem at once; see onced.ClusterStatus.Assess.
+// healthy cluster must get through. What no rolling restart explains is a problem at once; see admin.ClusterStatus.Assess.
 const keyPatience = 15 * time.Minute
 
 // keyState is what a node knows about its keys.
 type keyState struct {
 	// inFile has the keys of the key file. The data directory also keeps those that were removed from it since the start.
 	inFile atomic.Pointer[crypt.Ring]
-	kept   atomic.Pointer[[]onced.BackupsFor] // see store.Dir.KeptBackups
+	kept   atomic.Pointer[[]admin.BackupsFor] // see store.Dir.KeptBackups
 
 	scanning sync.Mutex // held while used is replaced
 	used     atomic.Pointer[usedKeys]
@@ -66,7 +65,7 @@ func (u *upkeep) scanKeys() error {
 				"with which they rewrite their files", u.nodeID, id)
 		}
 	}
-	u.findings.Set(onced.FindingMissingKey, problem)
+	u.findings.Set(admin.FindingMissingKey, problem)
 	return nil
 }
 
@@ -84,11 +83,11 @@ func (u *upkeep) scannedKeys() (ids []crypt.ID, exact bool) {
 }
 
 // describeKeys returns nil for a node without a key file. It does not use the disk, which may hang.
-func (u *upkeep) describeKeys(described *onced.MemberEncryption) *onced.MemberEncryption {
+func (u *upkeep) describeKeys(described *admin.MemberEncryption) *admin.MemberEncryption {
 	if len(u.keyFile()) == 0 {
 		return nil
 	}
-	e := &onced.MemberEncryption{Keys: u.keyFile().IDs()}
+	e := &admin.MemberEncryption{Keys: u.keyFile().IDs()}
 	if described != nil {
 		e.Backups = described.Backups
 	}
@@ -182,7 +181,7 @@ func (u *upkeep) keepEncrypted() error {
 
 // agreeOnKey lets a key take over as soon as it is the first one on all members.
 func (u *upkeep) agreeOnKey(ctx context.Context) {
-	defer u.findings.Set(onced.FindingEncryption, "")
+	defer u.findings.Set(admin.FindingEncryption, "")
 	var waitingSince, asked time.Time
 	every(ctx, upkeepInterval, func() {
 		current := u.table.Meta().AtRest.KeyID
@@ -190,20 +189,20 @@ func (u *upkeep) agreeOnKey(ctx context.Context) {
 			return
 		}
 		asked = time.Now()
-		next, waiting := onced.NextEncryptionKey(u.membersWithKeys(ctx), current)
+		next, waiting := admin.NextEncryptionKey(u.membersWithKeys(ctx), current)
 		if waiting == "" || waitingSince.IsZero() {
 			waitingSince = time.Now()
 		}
 		if time.Since(waitingSince) < keyPatience {
 			waiting = ""
 		}
-		u.findings.Set(onced.FindingEncryption, waiting)
-		if next == "" || next == current || u.table.Meta().FeatureLevel() < releases.MinLevel {
+		u.findings.Set(admin.FindingEncryption, waiting)
+		if next == "" || next == current || u.table.Meta().FeatureLevel() < admin.MinLevel {
 			return
 		}
 		// No member can be added between the calls and the change. After an error, the loop tries again.
 		_ = u.holdMembers(ctx, func() error {
-			if again, _ := onced.NextEncryptionKey(u.membersWithKeys(ctx), current); again != next {
+			if again, _ := admin.NextEncryptionKey(u.membersWithKeys(ctx), current); again != next {
 				return nil
 			}
 			u.log.Info("a new encryption key takes over, because all members have it", "key", next)
@@ -212,10 +211,10 @@ func (u *upkeep) agreeOnKey(ctx context.Context) {
 	})
 }
 
-// membersWithKeys returns the members as far as onced.NextEncryptionKey needs them.
-func (u *upkeep) membersWithKeys(ctx context.Context) (members []onced.Member) {
+// membersWithKeys returns the members as far as admin.NextEncryptionKey needs them.
+func (u *upkeep) membersWithKeys(ctx context.Context) (members []admin.Member) {
 	for name, s := range u.memberStates(ctx) {
-		m := onced.Member{ID: name, MemberInfo: s.MemberInfo}
+		m := admin.Member{ID: name, MemberInfo: s.MemberInfo}
 		if s.down {
 			m.Role = "down"
 		}
@@ -239,6 +238,6 @@ func (u *upkeep) checkJoinKeys(req memberRequest) error {
 	if req.Keys != "" {
 		has = fmt.Sprintf("only %.200s", req.Keys)
 	}
-	return onced.MembershipErrorf(http.StatusConflict, "the cluster is encrypted with the key %s, but node %s has %s: "+
+	return admin.MembershipErrorf(http.StatusConflict, "the cluster is encrypted with the key %s, but node %s has %s: "+
 		"give it the key file of the other members", key, peer.NodeName(req.ID), has)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/lab/leaks"
 )
@@ -63,7 +64,7 @@ func (c *virtualCluster) wantNodesWith(text string, want ...string) {
 	}
 }
 
-func (c *virtualCluster) assessed() onced.ClusterStatus {
+func (c *virtualCluster) assessed() admin.ClusterStatus {
 	s := c.nodes[c.leader()].Status(context.Background())
 	s.Assess(time.Now())
 	return s
@@ -100,7 +101,7 @@ func TestEncryptionWaitsForAllMembers(t *testing.T) {
 		c.pay("during", during, 0)
 		time.Sleep(time.Second) // until both followers have it
 		c.waitKeys("plain writes", "A waiting")
-		if s := c.assessed(); s.Health != onced.Healthy || !strings.Contains(s.Encryption.Waiting, "n3 has no encryption_key_file") {
+		if s := c.assessed(); s.Health != admin.Healthy || !strings.Contains(s.Encryption.Waiting, "n3 has no encryption_key_file") {
 			t.Errorf("a rolling restart must go on, but the cluster is %s, and waits because %q", s.Health, s.Encryption.Waiting)
 		}
 		c.wantNodesWith(during, "n1", "n2", "n3")
@@ -117,7 +118,7 @@ func TestEncryptionWaitsForAllMembers(t *testing.T) {
 			if i > 0 {
 				time.Sleep(5 * time.Second)
 				c.waitKeys("A writes", "B waiting")
-				if s := c.assessed(); s.Health != onced.Healthy {
+				if s := c.assessed(); s.Health != admin.Healthy {
 					t.Errorf("a rotation has the problems %q", s.Problems)
 				}
 			}
@@ -281,7 +282,7 @@ func TestDifferentKeysBecomeAProblem(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.waitKeys("A writes", "B unused")
-		if s := c.assessed(); s.Health != onced.Healthy {
+		if s := c.assessed(); s.Health != admin.Healthy {
 			t.Errorf("got the problems %q", s.Problems)
 		}
 	})
@@ -303,7 +304,7 @@ func TestOverwrittenKey(t *testing.T) {
 			}
 		}
 		c.waitKeys("B writes", "A removed")
-		if s := c.assessed(); s.Health != onced.Healthy {
+		if s := c.assessed(); s.Health != admin.Healthy {
 			t.Errorf("got the problems %q", s.Problems)
 		}
 		for i := range c.nodes {

@@ -10,14 +10,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
 // LocalStatus calls localStatus.
-func (n *Node) LocalStatus() onced.ClusterStatus { return n.localStatus() }
+func (n *Node) LocalStatus() admin.ClusterStatus { return n.localStatus() }
 
 // Fail calls fail.
 func (n *Node) Fail(err error) { n.fail(err) }
@@ -104,7 +104,7 @@ func (n *Node) CloseFiles() error { return errors.Join(n.applier.closeMark(), n.
 func (n *Node) CommitIndex() uint64 { return n.raft.Load().CommitIndex() }
 
 // Findings returns the node's own findings.
-func (n *Node) Findings() []onced.Finding { return n.findings.List() }
+func (n *Node) Findings() []admin.Finding { return n.findings.List() }
 
 // DelayTable makes the node apply entries that much later than the others. It works only in virtual time.
 func (n *Node) DelayTable(d time.Duration) {

@@ -6,14 +6,15 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func TestGroupsLeaveTimeForLookups(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		time.Sleep(time.Minute) // for the feature level
 		for name, lookup := range map[string]bool{"POST /plain": false, "POST /lookup": true} {
-			route := onced.Route{Name: name, Match: name, Lookup: lookup, RetentionMs: 3_600_000, LeaseMs: 1000, TimeoutMs: 1000}
-			if _, err := c.nodes[0].Routes().ClaimRoutes(c.t.Context(), []onced.RouteClaim{{Route: route, Purpose: onced.ClaimUse}}); err != nil {
+			route := routelist.Route{Name: name, Match: name, Lookup: lookup, RetentionMs: 3_600_000, LeaseMs: 1000, TimeoutMs: 1000}
+			if _, err := c.nodes[0].Routes().ClaimRoutes(c.t.Context(), []routelist.RouteClaim{{Route: route, Purpose: routelist.ClaimUse}}); err != nil {
 				c.t.Fatal(err)
 			}
 			c.reserve(onced.ReserveRequest{ID: id(route.Digest()), Lease: time.Second, Route: name, RouteDigest: route.Digest(), Timeout: 5 * time.Minute})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // payment returns a reserve with once_per.
@@ -68,7 +69,7 @@ func TestGuardFollowsItsRecord(t *testing.T) {
 		if page, err := c.nodes[2].List(ctx, onced.ListRequest{AllTenants: true, Label: "user", LabelValue: "A-1"}); err != nil || len(page.Records) != 0 {
 			c.t.Errorf("another label: got %+v, %v", page, err)
 		}
-		if h, err := c.nodes[0].KeyHistory(ctx, id("b")); err != nil || len(h.Decisions) != 1 || h.Decisions[0].Action != onced.DecisionAllowed {
+		if h, err := c.nodes[0].KeyHistory(ctx, id("b")); err != nil || len(h.Decisions) != 1 || h.Decisions[0].Action != admin.DecisionAllowed {
 			c.t.Errorf("got the history %+v, %v", h, err)
 		}
 		time.Sleep(2*time.Minute + time.Second)
@@ -150,7 +151,7 @@ func TestGuardsSurviveAnExport(t *testing.T) {
 		for i := range exported.Items {
 			exported.Items[i].Tenant = "imported"
 		}
-		if _, err := n.Import(ctx, onced.ImportRequest{Items: exported.Items}); err != nil {
+		if _, err := n.Import(ctx, admin.ImportRequest{Items: exported.Items}); err != nil {
 			c.t.Fatal(err)
 		}
 		for order, code := range want {

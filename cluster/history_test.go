@@ -9,6 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // TestDecisions verifies that all nodes have the same decisions, newest first, also after a restart and after the record
@@ -37,28 +39,28 @@ func TestDecisions(t *testing.T) {
 		if err := operator.Forget(ctx, onced.ForgetRequest{ID: id("a"), Who: "carol", Reason: "test"}); err != nil {
 			t.Fatal(err)
 		}
-		marker := onced.ValueWrite{Key: "idem: 1", Action: onced.SetValue, Data: []byte("?"), LeaseMs: 1000}
-		if _, err := operator.WriteValues(ctx, onced.WriteValuesRequest{Tenant: "u", Scope: "0", Writes: []onced.ValueWrite{marker}}); err != nil {
+		marker := redistable.ValueWrite{Key: "idem: 1", Action: redistable.SetValue, Data: []byte("?"), LeaseMs: 1000}
+		if _, err := operator.WriteValues(ctx, redistable.WriteValuesRequest{Tenant: "u", Scope: "0", Writes: []redistable.ValueWrite{marker}}); err != nil {
 			t.Fatal(err)
 		}
 		markers, err := operator.ListMarkers(ctx, onced.ListRequest{Tenant: "u"})
 		if err != nil || len(markers.Records) != 1 {
 			t.Fatalf("got the markers %+v, %v", markers, err)
 		}
-		settle := onced.ResolveMarkerRequest{ID: markers.Records[0].ID, Token: markers.Records[0].Token, Who: "dave", Reason: "died"}
+		settle := redistable.ResolveMarkerRequest{ID: markers.Records[0].ID, Token: markers.Records[0].Token, Who: "dave", Reason: "died"}
 		for _, want := range []onced.Code{"", onced.CodeKeyNotFound} {
 			if err := operator.ResolveMarker(ctx, settle); codeOf(err) != want {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		}
 
-		all := []onced.Decision{
+		all := []admin.Decision{
 			{ID: settle.ID, Who: "dave", Action: "released", Reason: "died", Route: "redis", Attempt: 1},
 			{ID: id("a"), Who: "carol", Action: "deleted", Reason: "test", Route: "POST /pay", Request: "POST http://x/pay", Attempt: 1},
 			{ID: id("b"), Who: "bob", Action: "released", Reason: "lost", Route: "POST /pay", Request: "POST http://x/pay", Attempt: 1},
 			{ID: id("a"), Who: "alice", Action: "completed", Reason: "found", Route: "POST /pay", Request: "POST http://x/pay", Attempt: 1},
 		}
-		list := func(i int, r onced.ListDecisionsRequest) (got []onced.Decision) {
+		list := func(i int, r admin.ListDecisionsRequest) (got []admin.Decision) {
 			for r.Limit = 2; ; {
 				page, err := c.nodes[i].ListDecisions(ctx, r)
 				if err != nil || len(page.Decisions) > r.Limit {
@@ -70,26 +72,26 @@ func TestDecisions(t *testing.T) {
 				}
 			}
 		}
-		compare := func(what string, want, got []onced.Decision) {
+		compare := func(what string, want, got []admin.Decision) {
 			t.Helper()
-			if diff := cmp.Diff(want, got, cmpopts.EquateEmpty(), cmpopts.IgnoreFields(onced.Decision{}, "At")); diff != "" {
+			if diff := cmp.Diff(want, got, cmpopts.EquateEmpty(), cmpopts.IgnoreFields(admin.Decision{}, "At")); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", what, diff)
 			}
 		}
 		c.restart(0)
 		for i, n := range c.nodes {
-			compare("all tenants", all, list(i, onced.ListDecisionsRequest{AllTenants: true}))
-			compare("one tenant", all[1:], list(i, onced.ListDecisionsRequest{Tenant: "t"}))
+			compare("all tenants", all, list(i, admin.ListDecisionsRequest{AllTenants: true}))
+			compare("one tenant", all[1:], list(i, admin.ListDecisionsRequest{Tenant: "t"}))
 			history, err := n.KeyHistory(ctx, id("a"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			compare("one key", []onced.Decision{all[1], all[3]}, history.Decisions)
+			compare("one key", []admin.Decision{all[1], all[3]}, history.Decisions)
 			if age := time.Since(history.Decisions[0].At.Time()); age < 0 || age > time.Minute {
 				t.Errorf("the decision is %v old", age)
 			}
 		}
-		for _, r := range []onced.ListDecisionsRequest{{}, {Tenant: "t", AllTenants: true}, {Tenant: "t", Cursor: "x"}, {Tenant: "t", Limit: -1}} {
+		for _, r := range []admin.ListDecisionsRequest{{}, {Tenant: "t", AllTenants: true}, {Tenant: "t", Cursor: "x"}, {Tenant: "t", Limit: -1}} {
 			if _, err := operator.ListDecisions(ctx, r); codeOf(err) != onced.CodeInvalidRequest {
 				t.Errorf("%+v: got %v, want invalid_request", r, err)
 			}
@@ -110,7 +112,7 @@ func TestReplays(t *testing.T) {
 				c.checkReserve(i, "k", "replayed")
 			}
 		}
-		check := func(i int, want onced.Replays) {
+		check := func(i int, want admin.Replays) {
 			t.Helper()
 			history, err := c.nodes[i].KeyHistory(ctx, key)
 			if err != nil {
@@ -126,10 +128,10 @@ func TestReplays(t *testing.T) {
 		}
 		now := onced.InstantOf(time.Now())
 		for i := range c.nodes {
-			check(i, onced.Replays{Count: 6, LastAt: now, Complete: true})
+			check(i, admin.Replays{Count: 6, LastAt: now, Complete: true})
 		}
 		c.cutOff(2)
-		check(0, onced.Replays{Count: 3, LastAt: now})
+		check(0, admin.Replays{Count: 3, LastAt: now})
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/onced/onced/cluster/internal/lineage"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 )
 
 // pathHistory returns a historyReply in JSON.

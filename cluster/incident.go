@@ -7,7 +7,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // errUndecided is why a leader sends no snapshot during an undecided incident. The receiver would vote for the leader's
@@ -17,7 +19,7 @@ var errUndecided = errors.New("no node gets a copy of the table while tables dif
 // loadIncident reads the incident from the table, and reports it.
 func (n *Node) loadIncident() {
 	id := replicas.IncidentID
-	read, err := n.table.ReadValues(onced.ReadValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Keys: []string{string(id.Key)}})
+	read, err := n.table.ReadValues(redistable.ReadValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Keys: []string{string(id.Key)}})
 	if err != nil {
 		n.log.Warn("reading the incident", "error", err)
 		return
@@ -28,23 +30,23 @@ func (n *Node) loadIncident() {
 		_ = json.Unmarshal(value.Data, incident) // An incident whose details were erased is still one.
 	}
 	n.incident.Store(incident)
-	n.findings.Set(onced.FindingTablesDiffer, incident.Finding())
+	n.findings.Set(admin.FindingTablesDiffer, incident.Finding())
 }
 
 // writeIncident replaces the incident on all nodes. nil clears it.
 func (n *Node) writeIncident(ctx context.Context, incident *replicas.Incident) error {
 	id := replicas.IncidentID
-	write := onced.ValueWrite{Key: string(id.Key), Action: onced.DeleteValue}
+	write := redistable.ValueWrite{Key: string(id.Key), Action: redistable.DeleteValue}
 	if incident != nil {
-		write.Action = onced.SetValue
+		write.Action = redistable.SetValue
 		write.Data, _ = json.Marshal(incident) // It cannot fail.
 	}
-	request := onced.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []onced.ValueWrite{write}}
+	request := redistable.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []redistable.ValueWrite{write}}
 	_, err := n.WriteValues(ctx, request)
 	return err
 }
 
-// ClearIncident ends the finding onced.FindingTablesDiffer on all nodes, and describes the incident. It returns "" if there was none,
+// ClearIncident ends the finding admin.FindingTablesDiffer on all nodes, and describes the incident. It returns "" if there was none,
 // and a problem while the tables differ without a majority.
 func (n *Node) ClearIncident(ctx context.Context) (string, error) {
 	if _, err := n.waitForLeaderIndex(ctx); err != nil {

@@ -63,13 +63,13 @@ func (h keysNode) Ready() error { return h.n.Ready() }
 
 func (h keysNode) CheckIntake() error {
 	if since := h.n.leaderless.Load(); since != nil && time.Since(*since) >= h.n.cfg.RequestTimeout {
-		return intake.Refusal(intake.NoLeader, noLeaderDetail)
+		return intake.Refusal(onced.RefusedNoLeader, noLeaderDetail)
 	}
 	if h.n.fullAt.Load() != nil {
-		return intake.Refusal(intake.Disk, fullDetail)
+		return intake.Refusal(onced.RefusedDisk, fullDetail)
 	}
 	if h.n.checksums.isUndecided() {
-		return intake.Refusal(intake.TablesDiffer, "the cluster refuses new keys, because the tables of its nodes differ")
+		return intake.Refusal(onced.RefusedTablesDiffer, "the cluster refuses new keys, because the tables of its nodes differ")
 	}
 	return nil
 }

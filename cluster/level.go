@@ -14,20 +14,20 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 )
 
 const levelInterval = time.Second
 
-// errLowLevel is why a node serves no writes below releases.MinLevel.
+// errLowLevel is why a node serves no writes below admin.MinLevel.
 var errLowLevel = fmt.Errorf("the cluster has not reached feature level %d: if this lasts, stop each node that runs a release before %s, "+
-	"and start it with this release; see %s", releases.MinLevel, releases.Oldest, releases.Guide)
+	"and start it with this release; see %s", admin.MinLevel, admin.OldestRelease, admin.UpgradeGuide)
 
 // featureLevel returns the cluster's feature level according to this node's table.
 func (n *Node) featureLevel() uint32 { return n.table.Meta().FeatureLevel() }
 
 // hasMinLevel reports whether this node's table has the level that all commands of this release need.
-func (n *Node) hasMinLevel() bool { return n.featureLevel() >= releases.MinLevel }
+func (n *Node) hasMinLevel() bool { return n.featureLevel() >= admin.MinLevel }
 
 // awaitMinLevel waits until hasMinLevel is true. A new cluster and old data reach that level moments after an election.
 func (n *Node) awaitMinLevel(ctx context.Context) error {
@@ -75,7 +75,7 @@ func (n *Node) raiseLevel(ctx context.Context) {
 
 // commonLevel returns the feature level to which the cluster can rise.
 //
-// A level above releases.MinLevel needs every member, because one that is down may return with a release that lacks it.
+// A level above admin.MinLevel needs every member, because one that is down may return with a release that lacks it.
 // MinLevel itself needs only a majority of the voters, so that a member that is down cannot prevent all writes. If that
 // member returns with a release that lacks the level, it stops. While such a member responds, the level stays as it is.
 func (n *Node) commonLevel(ctx context.Context) uint32 {
@@ -88,7 +88,7 @@ func (n *Node) commonLevel(ctx context.Context) uint32 {
 		r := <-replies
 		var s memberState
 		if r.err != nil || json.Unmarshal(r.body, &s) != nil {
-			level = min(level, releases.MinLevel)
+			level = min(level, admin.MinLevel)
 			continue
 		}
 		level = min(level, s.MaxFeatureLevel)
@@ -96,7 +96,7 @@ func (n *Node) commonLevel(ctx context.Context) uint32 {
 			voters++
 		}
 	}
-	if level < releases.MinLevel || voters <= n.voterCount()/2 {
+	if level < admin.MinLevel || voters <= n.voterCount()/2 {
 		return fsm.BaseLevel
 	}
 	return level
@@ -105,7 +105,7 @@ func (n *Node) commonLevel(ctx context.Context) uint32 {
 // releaseTimeout limits how long a member that does not respond delays a start.
 const releaseTimeout = 500 * time.Millisecond
 
-// isTooOld reports whether the node at addr provably runs a release before releases.Oldest, which is the first with pathRange.
+// isTooOld reports whether the node at addr provably runs a release before admin.OldestRelease, which is the first with pathRange.
 //
 // A node says whether it knows a call even if it refuses the caller, so this works before either has a cluster. A node that is
 // starting registers pathState after pathRange. Release 0.1.0 has neither, and cannot connect to migrated nodes anyway.

@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/memnet"
 )
 
@@ -82,7 +82,7 @@ func TestOldDataRisesWithoutAMember(t *testing.T) {
 		}
 		c.start(2)
 		c.waitReady()
-		c.wantLevel(releases.MinLevel)
+		c.wantLevel(admin.MinLevel)
 	})
 }
 

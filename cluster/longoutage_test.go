@@ -7,6 +7,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -21,24 +23,24 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 				return err
 			}
 		}
-		set := func(key string, conditions onced.ValueConditions) func() error {
+		set := func(key string, conditions redistable.ValueConditions) func() error {
 			return func() error {
-				writes := []onced.ValueWrite{{Key: key, Action: onced.SetValue, If: conditions}}
-				_, err := n.WriteValues(t.Context(), onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: writes})
+				writes := []redistable.ValueWrite{{Key: key, Action: redistable.SetValue, If: conditions}}
+				_, err := n.WriteValues(t.Context(), redistable.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: writes})
 				return err
 			}
 		}
 		store := func(id onced.ID) func() error {
 			return func() error {
-				item := onced.Item{ID: id, State: onced.StateCompleted, Response: &onced.Response{Status: 200}, ExpiresAt: onced.InstantOf(time.Now().Add(time.Hour))}
-				_, err := n.Import(t.Context(), onced.ImportRequest{Items: []onced.Item{item}})
+				item := admin.Item{ID: id, State: onced.StateCompleted, Response: &onced.Response{Status: 200}, ExpiresAt: onced.InstantOf(time.Now().Add(time.Hour))}
+				_, err := n.Import(t.Context(), admin.ImportRequest{Items: []admin.Item{item}})
 				return err
 			}
 		}
 		running := onced.ReserveRequest{ID: id("running"), Owner: "o", Lease: time.Minute, Steps: true, Timeout: time.Minute}
 		held, err := n.Reserve(t.Context(), running)
 		c.must(err)
-		c.must(set("locked", onced.IfAbsent)())
+		c.must(set("locked", redistable.IfAbsent)())
 		time.Sleep(time.Second) // The follower applies the entries.
 		c.cutOff((leader + 2) % 3)
 		c.cutOff(leader)
@@ -59,7 +61,7 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 			"a new key":               reserve(onced.ReserveRequest{ID: id("new"), Wait: 30 * time.Second}),
 			"a payment without a key": reserve(onced.ReserveRequest{ID: stored.NoteID(stored.KeylessNote, id("new"))}),
 			"an import":               store(id("imported")),
-			"a new lock":              set("new", onced.IfAbsent),
+			"a new lock":              set("new", redistable.IfAbsent),
 		} {
 			began := time.Now()
 			if err := call(); err == nil || onced.AsProblem(err).Refused != "no_leader" || time.Since(began) > 0 {
@@ -68,13 +70,13 @@ func TestLongOutageRefusesOnlyNewKeys(t *testing.T) {
 		}
 		await("a repeated reserve", reserve(running))
 		await("a step", reserve(onced.ReserveRequest{
-			ID:      onced.ID{Tenant: running.Tenant, Scope: onced.StepScope, Key: onced.StepKey(held.StepSeed, "charge")},
+			ID:      onced.ID{Tenant: running.Tenant, Scope: onced.StepScope, Key: stored.StepKey(held.StepSeed, "charge")},
 			Step:    &onced.Step{Name: "charge", Key: running.Key, Scope: running.Scope, Token: held.Record.Token},
 			Timeout: time.Second,
 		}))
 		await("a holder's redirect", reserve(onced.ReserveRequest{ID: stored.NoteID(stored.RedirectNote, running.ID)}))
 		await("a notification", store(stored.NoteID("event", running.ID)))
-		await("a repeated lock", set("locked", onced.IfAbsent))
+		await("a repeated lock", set("locked", redistable.IfAbsent))
 		await("a result beside its lock", set("result", 0))
 		time.Sleep(time.Second)
 

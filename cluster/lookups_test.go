@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // TestEachQuestionGoesToOneService lets services poll all nodes at once, after the leader that granted the keys is gone.
@@ -73,7 +75,7 @@ var largeResult = strings.Repeat("r", 5000)
 
 func stepRequest(op onced.Record, name string) onced.ReserveRequest {
 	return onced.ReserveRequest{
-		ID:   onced.ID{Tenant: op.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(op.ID, op.Fingerprint), name)},
+		ID:   onced.ID{Tenant: op.Tenant, Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(op.ID, op.Fingerprint), name)},
 		Step: &onced.Step{Name: name, Key: op.Key, Token: op.Token},
 	}
 }
@@ -130,7 +132,7 @@ func TestStepsSurviveAnExport(t *testing.T) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		if got, err := n.Import(ctx, onced.ImportRequest{Items: exported.Items}); !slices.Equal(got, []onced.ImportOutcome{onced.ImportAdded, onced.ImportAdded}) {
+		if got, err := n.Import(ctx, admin.ImportRequest{Items: exported.Items}); !slices.Equal(got, []admin.ImportOutcome{admin.ImportAdded, admin.ImportAdded}) {
 			c.t.Fatalf("importing: got %v, %v, want the operation and its step", got, err)
 		}
 		if _, err := n.Resolve(ctx, onced.ResolveRequest{ID: request.ID}); err == nil {

@@ -13,10 +13,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -71,11 +71,11 @@ func (l *lossReports) receive(_ context.Context, request []byte) ([]byte, error)
 }
 
 // of returns the finding that a member has reported, or none.
-func (l *lossReports) of(id raft.ServerID) []onced.Finding {
+func (l *lossReports) of(id raft.ServerID) []admin.Finding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if lost, ok := l.byID[id]; ok {
-		return []onced.Finding{{Kind: onced.FindingLostEntries, Text: lost.describe(peer.NodeName(id))}}
+		return []admin.Finding{{Kind: admin.FindingLostEntries, Text: lost.describe(peer.NodeName(id))}}
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (l *lossReports) members() (ids []string) {
 
 // refuseHiding returns the refusal to remove a member with lost entries.
 func refuseHiding(name string) error {
-	return onced.MembershipErrorf(http.StatusConflict, "node %s has keys that the cluster has lost, and nothing would report that "+
+	return admin.MembershipErrorf(http.StatusConflict, "node %s has keys that the cluster has lost, and nothing would report that "+
 		"after its removal: first follow docs/backup.md#bring-back-lost-keys, and then remove it with force", name)
 }
 

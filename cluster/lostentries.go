@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -50,7 +50,7 @@ func (n *Node) hasLeftRaft() bool { return n.lost.Load() != nil }
 // leaveRaft makes this node leave Raft for good. It does not wait.
 func (n *Node) leaveRaft(note lostNote) {
 	if n.lost.CompareAndSwap(nil, &note) {
-		n.findings.Set(onced.FindingLostEntries, note.describe(n.cfg.NodeID))
+		n.findings.Set(admin.FindingLostEntries, note.describe(n.cfg.NodeID))
 		n.left.Set(true)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 // oldLink is the link of a node that knows nothing of its history, like one with the data of an old release.
@@ -126,7 +127,7 @@ func (c *virtualCluster) loseKeys(in incident) (last int) {
 }
 
 // assess returns the status that a node reports.
-func (c *virtualCluster) assess(i int) onced.ClusterStatus {
+func (c *virtualCluster) assess(i int) admin.ClusterStatus {
 	s := c.nodes[i].Status(context.Background())
 	s.Assess(time.Now())
 	return s
@@ -136,7 +137,7 @@ func (c *virtualCluster) waitLoss(seenBy, last int) {
 	c.t.Helper()
 	waitFor(c.t, "the report of the loss", func() error {
 		s := c.assess(seenBy)
-		if s.Health != onced.Degraded || len(s.Problems) != 1 || !strings.HasPrefix(s.Problems[0], c.peers[last].ID+" has stopped replicating") {
+		if s.Health != admin.Degraded || len(s.Problems) != 1 || !strings.HasPrefix(s.Problems[0], c.peers[last].ID+" has stopped replicating") {
 			return fmt.Errorf("%s: %q", s.Health, s.Problems)
 		}
 		return nil
@@ -184,7 +185,7 @@ func TestNodeWithLostEntries(t *testing.T) {
 		c.must(os.Truncate(notes[0], 10))
 		c.start(last)
 		time.Sleep(10 * time.Second)
-		if s := c.assess(leader); s.Health != onced.NoMajority || s.Leader != "" || strings.Contains(fmt.Sprint(s.Problems), "recover") {
+		if s := c.assess(leader); s.Health != admin.NoMajority || s.Leader != "" || strings.Contains(fmt.Sprint(s.Problems), "recover") {
 			c.t.Errorf("with one other node: %s, leader %q, %q", s.Health, s.Leader, s.Problems)
 		}
 		if r, err := c.nodes[last].Reserve(ctx, onced.ReserveRequest{ID: id("lost-2"), Fingerprint: "f"}); err != nil || !r.Replayed {
@@ -282,7 +283,7 @@ func TestFarBehindIsNoLoss(t *testing.T) {
 			c.start(behind)
 			c.waitReady()
 			c.waitEqualTables()
-			if s, kept := c.assess(behind), keptTables(c.dirs[behind]); s.Health != onced.Healthy || len(kept) > 0 {
+			if s, kept := c.assess(behind), keptTables(c.dirs[behind]); s.Health != admin.Healthy || len(kept) > 0 {
 				c.t.Fatalf("round %d: %q, and the node has kept %v", round, s.Problems, kept)
 			}
 		}
@@ -325,7 +326,7 @@ func TestDeposedLeaderIsNoLoss(t *testing.T) {
 		old := c.leader()
 		lateTerm.Store(c.nodes[old].LocalStatus().Term) // Its next entry is the time.
 		time.Sleep(20 * time.Second)
-		if s := c.assess(old); s.Health != onced.Healthy || s.Term == lateTerm.Load() {
+		if s := c.assess(old); s.Health != admin.Healthy || s.Term == lateTerm.Load() {
 			c.t.Errorf("after late messages of term %d, the term is %d: %q", lateTerm.Load(), s.Term, s.Problems)
 		}
 	})
@@ -341,7 +342,7 @@ func TestLastCopyIsElected(t *testing.T) {
 		c.start(last)
 		c.start(other)
 		waitFor(c.t, "the report of the loss", func() error {
-			if s := c.assess(last); s.Health != onced.NoMajority || !strings.Contains(fmt.Sprint(s.Problems), "has stopped replicating") {
+			if s := c.assess(last); s.Health != admin.NoMajority || !strings.Contains(fmt.Sprint(s.Problems), "has stopped replicating") {
 				return fmt.Errorf("%s: %q", s.Health, s.Problems)
 			}
 			return nil
@@ -396,7 +397,7 @@ func TestLeaderThatCannotCommitIsNotHealthy(t *testing.T) {
 		for _, dropped := range []bool{false, true, false} {
 			drop.Store(dropped)
 			time.Sleep(20 * time.Second)
-			if s := c.assess(follower); (s.Health != onced.Healthy) != dropped || strings.Contains(fmt.Sprint(s.Problems), "committed nothing") != dropped {
+			if s := c.assess(follower); (s.Health != admin.Healthy) != dropped || strings.Contains(fmt.Sprint(s.Problems), "committed nothing") != dropped {
 				c.t.Errorf("entries are dropped: %t, but the cluster is %s: %q", dropped, s.Health, s.Problems)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // TestMarkers lists and settles the markers of applications that have died, and leaves all other values as they are.
@@ -16,8 +17,8 @@ func TestMarkers(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		ctx, n := context.Background(), c.nodes[1]
 		set := func(database, key, data string, lease time.Duration) {
-			write := onced.ValueWrite{Key: key, Action: onced.SetValue, Data: []byte(data), Expiry: onced.ExpiryTime{AfterMs: hour.Milliseconds()}, LeaseMs: lease.Milliseconds()}
-			if _, err := c.nodes[0].WriteValues(ctx, onced.WriteValuesRequest{Tenant: "t", Scope: database, Writes: []onced.ValueWrite{write}}); err != nil {
+			write := redistable.ValueWrite{Key: key, Action: redistable.SetValue, Data: []byte(data), Expiry: redistable.ExpiryTime{AfterMs: hour.Milliseconds()}, LeaseMs: lease.Milliseconds()}
+			if _, err := c.nodes[0].WriteValues(ctx, redistable.WriteValuesRequest{Tenant: "t", Scope: database, Writes: []redistable.ValueWrite{write}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -75,7 +76,7 @@ func TestMarkers(t *testing.T) {
 
 		resolve := func(r onced.Record, value *string, want onced.Code) {
 			t.Helper()
-			if err := n.ResolveMarker(ctx, onced.ResolveMarkerRequest{ID: r.ID, Token: r.Token, Value: value}); codeOf(err) != want {
+			if err := n.ResolveMarker(ctx, redistable.ResolveMarkerRequest{ID: r.ID, Token: r.Token, Value: value}); codeOf(err) != want {
 				t.Errorf("resolving %s: got %v, want %q", r.Key, err, want)
 			}
 		}
@@ -91,7 +92,7 @@ func TestMarkers(t *testing.T) {
 		if got, _ := list(onced.ListRequest{}); len(got) != 2 {
 			t.Errorf("got %q, want the marker that was set again and the one in progress", got)
 		}
-		values, err := n.ReadValues(ctx, onced.ReadValuesRequest{Tenant: "t", Scope: "0", Keys: []string{"", "50%41 é'\x00", "done"}})
+		values, err := n.ReadValues(ctx, redistable.ReadValuesRequest{Tenant: "t", Scope: "0", Keys: []string{"", "50%41 é'\x00", "done"}})
 		if err != nil {
 			t.Fatal(err)
 		}

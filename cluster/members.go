@@ -12,12 +12,12 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 )
 
 const (
@@ -61,7 +61,7 @@ func (n *Node) callLeaderForMember(ctx context.Context, path string, r memberReq
 	if err == nil {
 		response, repeated, err = n.callLeader(ctx, path, body, n.cfg.RequestTimeout)
 	}
-	var refused *onced.MembershipError
+	var refused *admin.MembershipError
 	if err != nil && !errors.As(err, &refused) {
 		err = keys.Unavailable(fmt.Errorf("changing the membership: %w", err))
 	}
@@ -79,12 +79,12 @@ func (n *Node) Names() (names []string) {
 // AddMember adds the node with the name id, whose cluster port is at addr, as a learner. The node
 // becomes a voter after it has caught up. Adding a member again changes nothing.
 //
-// The error is a *onced.MembershipError, or the problem unavailable if the node may have been
+// The error is a *admin.MembershipError, or the problem unavailable if the node may have been
 // added.
-func (n *Node) AddMember(ctx context.Context, id, addr string) (onced.Member, error) {
-	var m onced.Member
+func (n *Node) AddMember(ctx context.Context, id, addr string) (admin.Member, error) {
+	var m admin.Member
 	if err := errors.Join(peer.CheckNodeID(id), peer.CheckAddr(addr)); err != nil {
-		return m, onced.MembershipErrorf(http.StatusBadRequest, "%v", err)
+		return m, admin.MembershipErrorf(http.StatusBadRequest, "%v", err)
 	}
 	response, _, err := n.callLeaderForMember(ctx, pathAddMember, memberRequest{ID: id, Address: addr})
 	if err != nil {
@@ -100,11 +100,11 @@ func (n *Node) AddMember(ctx context.Context, id, addr string) (onced.Member, er
 // voter cannot be removed. Without force, the removal is also refused if no majority of the
 // remaining voters responds.
 //
-// The error is a *onced.MembershipError, or the problem unavailable if the node may have been
+// The error is a *admin.MembershipError, or the problem unavailable if the node may have been
 // removed.
 func (n *Node) RemoveMember(ctx context.Context, id string, force bool) error {
 	_, repeated, err := n.callLeaderForMember(ctx, pathRemoveMember, memberRequest{ID: id, Force: force})
-	var refused *onced.MembershipError
+	var refused *admin.MembershipError
 	if repeated && errors.As(err, &refused) && refused.Status == http.StatusNotFound {
 		return nil // an earlier attempt has removed it
 	}
@@ -157,10 +157,10 @@ func (n *Node) changeMembers(ctx context.Context, f func(r *raft.Raft) error) er
 func (n *Node) handleAddMember(ctx context.Context, req memberRequest) (any, error) {
 	id, addr, name := raft.ServerID(req.ID), raft.ServerAddress(req.Address), peer.NodeName(req.ID)
 	fromNode := req.ID != name
-	added := onced.Member{ID: name, Address: req.Address, Role: "learner"}
+	added := admin.Member{ID: name, Address: req.Address, Role: "learner"}
 	err := n.changeMembers(ctx, func(r *raft.Raft) error {
 		if supported, level := max(req.MaxLevel, fsm.BaseLevel), n.entryVersion(); fromNode && supported < level {
-			return onced.MembershipErrorf(http.StatusConflict, "the cluster has feature level %d, but node %s supports "+
+			return admin.MembershipErrorf(http.StatusConflict, "the cluster has feature level %d, but node %s supports "+
 				"only levels up to %d: install a newer release", level, name, supported)
 		}
 		if err := n.upkeep.checkJoinKeys(req); fromNode && err != nil {
@@ -181,10 +181,10 @@ func (n *Node) handleAddMember(ctx context.Context, req memberRequest) (any, err
 			case peer.NodeName(m.ID) == req.Replace && m.ID != id:
 				replaced = &m
 			case sameName: // A voter that asks to join has lost its data directory.
-				return onced.MembershipErrorf(http.StatusConflict, "node %s is already a member, at %s: remove it first",
+				return admin.MembershipErrorf(http.StatusConflict, "node %s is already a member, at %s: remove it first",
 					name, m.Address)
 			case sameAddr:
-				return onced.MembershipErrorf(http.StatusConflict, "member %s already has the address %s: remove it first",
+				return admin.MembershipErrorf(http.StatusConflict, "member %s already has the address %s: remove it first",
 					peer.NodeName(m.ID), addr)
 			}
 		}
@@ -219,7 +219,7 @@ func (n *Node) handleRemoveMember(ctx context.Context, req memberRequest) (any, 
 		members := n.memberList()
 		i := slices.IndexFunc(members, func(m raft.Server) bool { return peer.NodeName(m.ID) == req.ID })
 		if i < 0 {
-			return onced.MembershipErrorf(http.StatusNotFound, "the cluster has no member %.64q", req.ID)
+			return admin.MembershipErrorf(http.StatusNotFound, "the cluster has no member %.64q", req.ID)
 		}
 		if err := n.checkRemoval(members[i], req.Force); err != nil {
 			return err
@@ -242,7 +242,7 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 	name := peer.NodeName(m.ID)
 	remaining := n.voterCount() - 1
 	if remaining == 0 {
-		return onced.MembershipErrorf(http.StatusConflict, "node %s is the last voter and cannot be removed", name)
+		return admin.MembershipErrorf(http.StatusConflict, "node %s is the last voter and cannot be removed", name)
 	}
 	isUndecided := n.incident.Load().IsUndecided()
 	if force && !isUndecided {
@@ -264,20 +264,20 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 		var state memberState
 		switch r := <-replies; {
 		case r.err != nil || json.Unmarshal(r.body, &state) != nil:
-		case !force && state.Reports(onced.FindingLostEntries) && r.from.ID == m.ID:
+		case !force && state.Reports(admin.FindingLostEntries) && r.from.ID == m.ID:
 			return refuseHiding(name)
 		case isUndecided && state.AppliedIndex < first: // It needs a snapshot and gets none, so it cannot commit the removal.
-		case !state.Reports(onced.FindingLostEntries) && r.from.ID != m.ID:
+		case !state.Reports(admin.FindingLostEntries) && r.from.ID != m.ID:
 			available = append(available, peer.NodeName(r.from.ID))
 		}
 	}
 	need := remaining/2 + 1
 	if len(available) < need && isUndecided {
-		return onced.MembershipErrorf(http.StatusConflict, "the tables differ, so first remove the nodes that are down or cannot catch up")
+		return admin.MembershipErrorf(http.StatusConflict, "the tables differ, so first remove the nodes that are down or cannot catch up")
 	}
 	if len(available) < need {
 		slices.Sort(available)
-		return onced.MembershipErrorf(http.StatusConflict, "without %s, %d of the %d remaining voters must be available, "+
+		return admin.MembershipErrorf(http.StatusConflict, "without %s, %d of the %d remaining voters must be available, "+
 			"but only these respond: %s. Start another one or add a node first, or repeat the call with force",
 			name, need, remaining, strings.Join(available, ", "))
 	}

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestMembershipUnderLoad adds a node, and removes a follower and the leader, while keys are
@@ -109,7 +109,7 @@ func TestRefusedMembershipChanges(t *testing.T) {
 	remove := func(name string) error { return c.nodes[a].RemoveMember(t.Context(), name, false) }
 	check := func(name string, err error, status int, texts ...string) {
 		t.Helper()
-		var refused *onced.MembershipError
+		var refused *admin.MembershipError
 		if !errors.As(err, &refused) || refused.Status != status {
 			t.Errorf("%s: got the error %v, want status %d", name, err, status)
 			return

@@ -11,6 +11,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -70,7 +72,7 @@ func (m *movedCheckout) end(r onced.ReserveResult, response *onced.Response) {
 // step runs a step. want is "ran", "released", "replayed", or a code.
 func (m *movedCheckout) step(name string, status onced.OrderStatus, want onced.Code) {
 	m.t.Helper()
-	id := onced.ID{Tenant: m.id.Tenant, Scope: onced.StepScope, Key: onced.StepKey(m.attempt.StepSeed, name)}
+	id := onced.ID{Tenant: m.id.Tenant, Scope: onced.StepScope, Key: stored.StepKey(m.attempt.StepSeed, name)}
 	r, err := m.reserve(onced.ReserveRequest{ID: id, Lookup: &onced.Lookup{}, Step: &onced.Step{Name: name, Key: m.id.Key, Token: m.attempt.Record.Token}}, status)
 	got := onced.CodeOf(err)
 	switch {
@@ -90,25 +92,25 @@ func (m *movedCheckout) step(name string, status onced.OrderStatus, want onced.C
 }
 
 // export returns the operation, followed by its steps.
-func (m *movedCheckout) export() []onced.Item {
+func (m *movedCheckout) export() []admin.Item {
 	page, err := m.node.Export(context.Background(), "")
 	m.must(nil, err)
-	r, err := wire.DecodeImport(wire.EncodeImport(onced.ImportRequest{Items: page.Items}))
+	r, err := wire.DecodeImport(wire.EncodeImport(admin.ImportRequest{Items: page.Items}))
 	m.must(nil, err)
-	return slices.DeleteFunc(r.Items, func(i onced.Item) bool { return i.Tenant != m.id.Tenant })
+	return slices.DeleteFunc(r.Items, func(i admin.Item) bool { return i.Tenant != m.id.Tenant })
 }
 
 // takeOut is like export, but also deletes the records.
-func (m *movedCheckout) takeOut() []onced.Item {
+func (m *movedCheckout) takeOut() []admin.Item {
 	items := m.export()
 	m.must(nil, m.node.Forget(context.Background(), onced.ForgetRequest{ID: m.id, Force: true}))
 	return items
 }
 
 // load imports items. want is the outcome of the first.
-func (m *movedCheckout) load(items []onced.Item, want onced.ImportOutcome) {
+func (m *movedCheckout) load(items []admin.Item, want admin.ImportOutcome) {
 	m.t.Helper()
-	if got, err := m.node.Import(context.Background(), onced.ImportRequest{Items: items}); err != nil || got[0] != want {
+	if got, err := m.node.Import(context.Background(), admin.ImportRequest{Items: items}); err != nil || got[0] != want {
 		m.t.Fatalf("%s: got the outcomes %v, %v, want %d first", m.id.Tenant, got, err, want)
 	}
 }
@@ -133,8 +135,8 @@ func (m *movedCheckout) resume() {
 func (m *movedCheckout) move() {
 	m.t.Helper()
 	items := m.takeOut()
-	m.load(items, onced.ImportAdded)
-	m.load(items, onced.ImportPresent)
+	m.load(items, admin.ImportAdded)
+	m.load(items, admin.ImportPresent)
 	if diff := cmp.Diff(items[0].Operation.Steps, m.export()[0].Operation.Steps); diff != "" {
 		m.t.Errorf("%s: the steps have changed:\n%s", m.id.Tenant, diff)
 	}
@@ -175,33 +177,33 @@ var moves = map[string]func(m *movedCheckout){
 		m.step("card", onced.OrderUnpaid, onced.CodePaymentCanceled)
 	},
 	"step-missing": func(m *movedCheckout) {
-		m.load(m.takeOut()[:1], onced.ImportAdded)
+		m.load(m.takeOut()[:1], admin.ImportAdded)
 		m.resume()
 		m.step("stock", "", onced.CodeOutcomeUnknown)
 	},
 	"step-first": func(m *movedCheckout) {
 		items := m.takeOut()
 		slices.Reverse(items)
-		m.load(items, onced.ImportAdded)
+		m.load(items, admin.ImportAdded)
 		m.resume()
 		m.step("stock", "", "replayed")
 	},
 	"several-exports": func(m *movedCheckout) {
 		first := m.export()
-		m.load(first, onced.ImportPresent)
+		m.load(first, admin.ImportPresent)
 		m.step("card", onced.OrderUnpaid, "ran")
 		second := m.export()
 		m.step("order", "", "ran")
 		third := m.export()
 		m.end(m.attempt, &onced.Response{Status: 200})
 		completed := m.takeOut()
-		m.load(first, onced.ImportAdded)
-		m.load(second, onced.ImportUpdated)
-		m.load(first, onced.ImportPresent)
+		m.load(first, admin.ImportAdded)
+		m.load(second, admin.ImportUpdated)
+		m.load(first, admin.ImportPresent)
 		m.resume()
-		m.load(second, onced.ImportPresent)
-		m.load(third, onced.ImportConflict)
-		m.load(completed, onced.ImportConflict)
+		m.load(second, admin.ImportPresent)
+		m.load(third, admin.ImportConflict)
+		m.load(completed, admin.ImportConflict)
 		m.step("card", onced.OrderUnpaid, "replayed")
 	},
 	"invalid": func(m *movedCheckout) {
@@ -236,11 +238,11 @@ func TestStatusCountsNamed(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		m := &movedCheckout{t: t, node: c.nodes[0], id: id("k")}
 		m.start()
-		want := onced.UnknownKeys{Route: "checkout", Count: 1, Unfinished: 1, Resuming: 1, Since: m.attempt.Record.CreatedAt}
+		want := admin.UnknownKeys{Route: "checkout", Count: 1, Unfinished: 1, Resuming: 1, Since: m.attempt.Record.CreatedAt}
 		check := func(wait time.Duration) {
 			t.Helper()
 			time.Sleep(wait)
-			if diff := cmp.Diff([]onced.UnknownKeys{want}, m.node.LocalStatus().UnknownKeys); diff != "" {
+			if diff := cmp.Diff([]admin.UnknownKeys{want}, m.node.LocalStatus().UnknownKeys); diff != "" {
 				t.Errorf("-want +got:\n%s", diff)
 			}
 		}

@@ -18,8 +18,9 @@ import (
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
-	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )
 
@@ -30,12 +31,12 @@ import (
 //   - [onced.Keeper]: Reserve, Complete, Renew, Release, Get, List, Resolve, and Forget
 //   - [onced.Guards]: Allow
 //   - [onced.Lookups]: Questions and Answer
-//   - [onced.History]: KeyHistory and ListDecisions
-//   - [onced.Searcher]: Search
+//   - [admin.History]: KeyHistory and ListDecisions
+//   - [admin.Searcher]: Search
 //   - [onced.Eraser]: Erase, which works with [Node.AwaitPurge]
-//   - [onced.Transfer]: Import and Export
-//   - [onced.Values]: ReadValues and WriteValues
-//   - [onced.Markers]: ListMarkers and ResolveMarker
+//   - [admin.Transfer]: Import and Export
+//   - [redistable.Values]: ReadValues and WriteValues
+//   - [redistable.Markers]: ListMarkers and ResolveMarker
 //   - [keys.Calls.Routes] and [keys.Calls.Discard]
 //
 // To read about them, run go doc github.com/onced/onced/cluster/internal/keys.Calls.
@@ -61,7 +62,7 @@ type Node struct {
 	retrier       *propose.Retrier
 	readIndex     sharedCall[leaderIndex] // asks the leader for its index
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
-	diskSpeed     sharedCall[onced.DiskDiagnosis]
+	diskSpeed     sharedCall[admin.DiskDiagnosis]
 	replays       *keys.ReplayCounter
 	findings      *logs.Findings
 	disk          diskWatch
@@ -88,9 +89,9 @@ type Node struct {
 	raftConfig    sync.Mutex    // held while Raft's settings are changed
 
 	notices     memberNotices
-	unknown     atomic.Pointer[[]onced.UnknownKeys]     // as of the last count; nil before the first one
-	groups      atomic.Pointer[[]onced.UnknownGroup]    // like unknown
-	unconfirmed atomic.Pointer[onced.UnconfirmedOrders] // like unknown
+	unknown     atomic.Pointer[[]admin.UnknownKeys]     // as of the last count; nil before the first one
+	groups      atomic.Pointer[[]admin.UnknownGroup]    // like unknown
+	unconfirmed atomic.Pointer[admin.UnconfirmedOrders] // like unknown
 	caughtUp    atomic.Bool                             // the node has had all entries of the leader at least once
 	lowSpace    atomic.Pointer[store.Space]             // the disk's free space if it is too low, or nil
 	fullAt      atomic.Pointer[time.Time]               // when the cluster was last known to be full; nil while it has room

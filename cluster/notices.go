@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 )
 
@@ -68,7 +69,7 @@ func (n *Node) recordContact(observation any, silent map[raft.ServerID]bool) {
 func (n *Node) outage() time.Duration { return 8 * n.cfg.ElectionTimeout }
 
 func (n *Node) addNotice(at time.Time, level, text string) {
-	n.cfg.Notices.Add(onced.Notice{At: onced.InstantOf(at), Level: level, Text: text})
+	n.cfg.Notices.Add(admin.Notice{At: onced.InstantOf(at), Level: level, Text: text})
 }
 
 // noLeader is the text of a notice that several nodes add within noLeaderSpread when the leader is lost.
@@ -80,7 +81,7 @@ const (
 // noticeList contains the notices of one member.
 type noticeList struct {
 	Revision uint64         `json:"revision"`
-	Notices  []onced.Notice `json:"notices"` // newest last
+	Notices  []admin.Notice `json:"notices"` // newest last
 }
 
 // memberNotices caches the notices of all members, so that members send them only after a change. It keeps the notices
@@ -117,11 +118,11 @@ func (n *Node) stateFor(request []byte) memberState {
 }
 
 // update stores the lists in the states of the members, and returns the last notices of all members, newest first.
-func (m *memberNotices) update(states map[string]memberState) []onced.Notice {
+func (m *memberNotices) update(states map[string]memberState) []admin.Notice {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	lists := make(map[string]noticeList, len(states)) // without former members
-	var all []onced.Notice
+	var all []admin.Notice
 	for name, state := range states {
 		list := m.lists[name]
 		if state.Notices != nil {
@@ -134,9 +135,9 @@ func (m *memberNotices) update(states map[string]memberState) []onced.Notice {
 		}
 	}
 	m.lists = lists
-	slices.SortFunc(all, func(a, b onced.Notice) int { return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Node, b.Node)) })
+	slices.SortFunc(all, func(a, b admin.Notice) int { return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Node, b.Node)) })
 	var lost onced.Instant // when the leader was lost according to the last such notice
-	all = slices.DeleteFunc(all, func(notice onced.Notice) bool {
+	all = slices.DeleteFunc(all, func(notice admin.Notice) bool {
 		if notice.Text != noLeader {
 			return false
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 )
 
@@ -46,7 +47,7 @@ func TestNotices(t *testing.T) {
 		check("a change of the leader")
 
 		other := (leader + 1) % 3
-		notices[c.peers[other].ID].Add(onced.Notice{At: onced.InstantOf(time.Now()), Level: "warn", Text: "a warning"})
+		notices[c.peers[other].ID].Add(admin.Notice{At: onced.InstantOf(time.Now()), Level: "warn", Text: "a warning"})
 		want = slices.Insert(want, 0, "warn a warning")
 		check("a warning")
 		time.Sleep(time.Second)

@@ -13,14 +13,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/internal/clock"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/legacy"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/store"
 )
@@ -58,7 +59,7 @@ func checkDataDir(path string) error {
 }
 
 // newCluster returns a new cluster whose only member is the node.
-func (c OfflineConfig) newCluster(gap onced.GapCause) store.NewCluster {
+func (c OfflineConfig) newCluster(gap routelist.GapCause) store.NewCluster {
 	return store.NewCluster{
 		ClusterID: bootstrap.NewClusterID(), NodeID: c.NodeID, ServerID: peer.NewServerID(c.NodeID), Address: c.Address, Gap: gap,
 	}
@@ -71,7 +72,7 @@ func Restore(c OfflineConfig, backup io.Reader) (clusterID string, origin store.
 	if err := c.check(); err != nil {
 		return "", origin, err
 	}
-	cluster := c.newCluster(onced.GapRestore)
+	cluster := c.newCluster(routelist.GapRestore)
 	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS, Progress: c.Progress, Keys: c.EncryptionKeys}
 	options.Naming = successor(cluster.ClusterID)
 	origin, err = store.RestoreBackup(c.DataDir, backup, options)
@@ -97,7 +98,7 @@ type RecoveryPlan struct {
 	ClusterID string
 	NodeID    string
 	Removed   bool           // the node was removed from the cluster
-	Members   []onced.Member // the last membership that the node knew
+	Members   []admin.Member // the last membership that the node knew
 	LastIndex uint64         // of the last log entry
 	LastTerm  uint64         // of the last log entry
 	LastStamp time.Time      // the cluster's time at the last entry with a time
@@ -228,7 +229,7 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 	if err := r.applyLog(); err != nil {
 		return "", origin, err
 	}
-	cluster := r.cfg.newCluster(onced.GapRecover)
+	cluster := r.cfg.newCluster(routelist.GapRecover)
 	// After an interruption, the table can already have an ID that no caller has seen. The identity changes last.
 	cluster.ClusterID = wire.SuccessorID(r.Plan.ClusterID, cluster.ClusterID)
 	origin, err = r.dir.CreateCluster(cluster)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // TestOldGatewayIsReported sends reserves without a digest, as the gateways of fafb2f4 do.
@@ -13,17 +15,17 @@ func TestOldGatewayIsReported(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		ctx := c.t.Context()
 		c.complete(c.reserve(payment("first", "A-1")), 201) // The cluster now has the level of guards.
-		claim := func(name, setting string) onced.RouteClaim {
-			settings := []onced.RouteSetting{{Name: setting, Value: "order"}}
-			return onced.RouteClaim{Route: onced.Route{Name: name, Match: name, Settings: settings}, Purpose: onced.ClaimUse}
+		claim := func(name, setting string) routelist.RouteClaim {
+			settings := []routelist.RouteSetting{{Name: setting, Value: "order"}}
+			return routelist.RouteClaim{Route: routelist.Route{Name: name, Match: name, Settings: settings}, Purpose: routelist.ClaimUse}
 		}
-		claims := []onced.RouteClaim{
-			claim("POST /orders/{}/pay", onced.SettingOncePer), claim("POST,PATCH /pay/*", onced.SettingPays), claim("POST /refund", "scope"),
+		claims := []routelist.RouteClaim{
+			claim("POST /orders/{}/pay", routelist.SettingOncePer), claim("POST,PATCH /pay/*", routelist.SettingPays), claim("POST /refund", "scope"),
 		}
 		reported := func() bool {
 			s := c.nodes[0].Status(ctx)
 			s.Assess(time.Now())
-			return s.Health == onced.Degraded && s.Members[0].Reports(onced.FindingOldGateway)
+			return s.Health == admin.Degraded && s.Members[0].Reports(admin.FindingOldGateway)
 		}
 		for i, step := range []struct {
 			request string

@@ -9,7 +9,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // paying returns a reserve with pays and proof.
@@ -46,7 +48,7 @@ func TestPaymentWaitsForItsTimeLimit(t *testing.T) {
 
 // TestOrderStatusSurvivesAnExport also verifies that no node replays a key that the answer paid has settled.
 func TestOrderStatusSurvivesAnExport(t *testing.T) {
-	var exported onced.ExportResult
+	var exported admin.ExportResult
 	check := func(c *virtualCluster) {
 		time.Sleep(5 * time.Second) // Each node has the records.
 		for i := range c.nodes {
@@ -67,7 +69,7 @@ func TestOrderStatusSurvivesAnExport(t *testing.T) {
 	})
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		c.wantPayment(paying("first", "3"), onced.OrderUnpaid, "") // It waits for the feature level.
-		if outcomes, err := c.nodes[c.leader()].Import(c.t.Context(), onced.ImportRequest{Items: exported.Items}); err != nil || len(outcomes) != 3 {
+		if outcomes, err := c.nodes[c.leader()].Import(c.t.Context(), admin.ImportRequest{Items: exported.Items}); err != nil || len(outcomes) != 3 {
 			c.t.Fatal(outcomes, err)
 		}
 		check(c)
@@ -89,7 +91,7 @@ func TestLogExplainsBlockedOrders(t *testing.T) {
 		r := payment("c", "secret-8")
 		r.Steps = true
 		op := c.reserve(r)
-		step := onced.ID{Tenant: r.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(r.ID, r.Fingerprint), "stock")}
+		step := onced.ID{Tenant: r.Tenant, Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(r.ID, r.Fingerprint), "stock")}
 		held, _ := c.wantPayment(onced.ReserveRequest{Lease: time.Minute, ID: step, Step: &onced.Step{Name: "stock", Key: r.Key, Scope: r.Scope, Token: op.Token}}, "", "")
 		c.complete(held, 200)
 		c.complete(op, 402)

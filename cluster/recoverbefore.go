@@ -3,9 +3,9 @@ package cluster
 import (
 	"fmt"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // planDiscard plans a recovery without the entries from an index on.
@@ -18,7 +18,7 @@ func (r *Recovery) planDiscard(index uint64) error {
 	applied, _ := mark.Get() // The table has lost its latest entries when the node stopped.
 	applied = max(applied, r.Plan.Applied)
 	last := r.Plan.LastIndex
-	if routes := r.dir.Table().Meta().Routes; routes != nil && routes.Gap == (onced.Gap{Cause: onced.GapRecover}) {
+	if routes := r.dir.Table().Meta().Routes; routes != nil && routes.Gap == (routelist.Gap{Cause: routelist.GapRecover}) {
 		last = max(last, applied+1) // An interrupted recovery may have deleted the log.
 	}
 	if index <= max(applied, 1) || index > last {

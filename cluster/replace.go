@@ -10,34 +10,34 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 // replaceAfter is how long a member must have been silent before another node can replace it.
 const replaceAfter = time.Minute
 
 // removeReplaced removes the member old, so that the node at addr can take its place. It returns after the removal is
-// committed. A *onced.MembershipError with the status 425 means that the node should ask again later.
+// committed. A *admin.MembershipError with the status 425 means that the node should ask again later.
 func (n *Node) removeReplaced(ctx context.Context, r *raft.Raft, old raft.Server, addr raft.ServerAddress) error {
 	name := peer.NodeName(old.ID)
 	if old.ID == n.serverID || old.Address != addr && n.responds(ctx, old) {
-		return onced.MembershipErrorf(http.StatusConflict, "member %s is running at %s: stop it before you replace it", name, old.Address)
+		return admin.MembershipErrorf(http.StatusConflict, "member %s is running at %s: stop it before you replace it", name, old.Address)
 	}
 	if n.losses.of(old.ID) != nil {
 		return refuseHiding(name)
 	}
 	if silence := n.silences.of(old.ID); silence < replaceAfter {
-		return onced.MembershipErrorf(http.StatusTooEarly, "member %s has been silent for %.0f of the required %.0f seconds",
+		return admin.MembershipErrorf(http.StatusTooEarly, "member %s has been silent for %.0f of the required %.0f seconds",
 			name, silence.Seconds(), replaceAfter.Seconds())
 	}
 	members := n.memberList()
 	if i := slices.IndexFunc(members, isCatchingUp); i >= 0 && old.Suffrage == raft.Voter {
-		return onced.MembershipErrorf(http.StatusTooEarly, "member %s must become a voter first; if it is down for good, remove it",
+		return admin.MembershipErrorf(http.StatusTooEarly, "member %s must become a voter first; if it is down for good, remove it",
 			peer.NodeName(members[i].ID))
 	}
 	if n.checkRemoval(old, false) != nil {
-		return onced.MembershipErrorf(http.StatusTooEarly, "a majority of the voters other than %s must be running", name)
+		return admin.MembershipErrorf(http.StatusTooEarly, "a majority of the voters other than %s must be running", name)
 	}
 	if err := r.RemoveServer(old.ID, 0, memberChangeTimeout).Error(); err != nil {
 		return fmt.Errorf("removing %s: %w", old.ID, err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
 )
 
 // replaceOwnName sets --replace on every node from its first start, as on Kubernetes.
@@ -141,7 +142,7 @@ func TestReplaceWithoutMajority(t *testing.T) {
 			c.t.Fatal("the nodes without the record are serving")
 		}
 		status := c.nodes[2].Status(c.t.Context())
-		if status.Assess(time.Now()); status.Health != onced.NoMajority {
+		if status.Assess(time.Now()); status.Health != admin.NoMajority {
 			c.t.Errorf("the status counts the empty node as a voter: %+v", status)
 		}
 		c.start(1)

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 // The calls between nodes. Bodies are sequences of varints unless stated otherwise.
@@ -26,11 +26,11 @@ const (
 	pathTerm      = "/cluster/term"             // returns the node's term and the last index of its log
 	pathChecksum  = "/cluster/checksum"         // see checksums.handle
 	pathState     = "/cluster/state"            // returns a memberState in JSON; see memberNotices.revisions for the request
-	pathReplays   = "/cluster/replays"          // returns the onced.Replays of an onced.ID, both in JSON
+	pathReplays   = "/cluster/replays"          // returns the admin.Replays of an onced.ID, both in JSON
 	pathFull      = "/cluster/full"             // tells a member that the cluster is full; see handleSpace
 
 	// These calls also work before the nodes have formed a cluster.
-	pathDiagnose  = "/cluster/diagnose"   // returns an onced.NodeDiagnosis in JSON
+	pathDiagnose  = "/cluster/diagnose"   // returns an admin.NodeDiagnosis in JSON
 	pathWallClock = "/cluster/wall-clock" // returns the node's wall clock, in milliseconds
 
 	// The bodies of these calls are JSON, see memberRequest.
@@ -82,7 +82,7 @@ func (n *Node) handle(path string, h peer.Handler) {
 	n.handlers[path] = h
 	n.link.Handle(path, func(ctx context.Context, request []byte) ([]byte, error) {
 		response, err := h(ctx, request)
-		var refused *onced.MembershipError
+		var refused *admin.MembershipError
 		switch {
 		case errors.Is(err, propose.ErrNoLeader):
 			err = &peer.StatusError{Code: http.StatusMisdirectedRequest, Text: err.Error()}
@@ -94,7 +94,7 @@ func (n *Node) handle(path string, h peer.Handler) {
 }
 
 // callLeader calls the leader, which may be this node, and repeats the call until it succeeds, is
-// refused with a *onced.MembershipError, or the leader is elsewhere. Each attempt ends after the
+// refused with a *admin.MembershipError, or the leader is elsewhere. Each attempt ends after the
 // timeout. If callLeader repeats the call although its outcome is unknown, it returns
 // repeated = true.
 func (n *Node) callLeader(
@@ -116,13 +116,13 @@ func (n *Node) callLeader(
 		}
 		cancel()
 		var status *peer.StatusError
-		var refused *onced.MembershipError
+		var refused *admin.MembershipError
 		errors.As(err, &status)
 		switch {
 		case err == nil, errors.As(err, &refused):
 			return response, repeated, err
 		case status != nil && slices.Contains(refusalStatus, status.Code):
-			return nil, repeated, &onced.MembershipError{Status: status.Code, Detail: status.Text}
+			return nil, repeated, &admin.MembershipError{Status: status.Code, Detail: status.Text}
 		case status != nil && status.Code == http.StatusMisdirectedRequest: // it is no longer the leader
 		case errors.Is(err, propose.ErrNoLeader), errors.Is(err, peer.ErrNotSent):
 		default:
@@ -141,7 +141,7 @@ func (n *Node) callLeader(
 	}
 }
 
-// refusalStatus are the statuses of a *onced.MembershipError.
+// refusalStatus are the statuses of a *admin.MembershipError.
 var refusalStatus = []int{http.StatusBadRequest, http.StatusNotFound, http.StatusConflict, http.StatusTooEarly}
 
 // callPause is the pause before a call to the leader is repeated, unless the leader changes.

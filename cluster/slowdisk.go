@@ -11,11 +11,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/overlap"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/cluster/internal/slowdisk"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 // pathDisk takes a diskQuestion and returns a slowdisk.Report, both in JSON.
@@ -246,7 +246,7 @@ func (w *diskWatch) report(s slowdisk.Survey) {
 			text += " (the majority needs this node, so protected requests are slow or fail)"
 		}
 	}
-	n.findings.Set(onced.FindingSlowDisk, text)
+	n.findings.Set(admin.FindingSlowDisk, text)
 	w.dispensable.Store(text != "" && s.Dispensable())
 }
 

@@ -14,7 +14,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/legacy"
+	"github.com/onced/onced/internal/reports"
 )
 
 // updateMembers updates the list of members and the link.
@@ -72,8 +74,8 @@ func (n *Node) voterCount() int {
 }
 
 // describeMember returns a member as the API shows it.
-func describeMember(m raft.Server, leader raft.ServerID) onced.Member {
-	out := onced.Member{
+func describeMember(m raft.Server, leader raft.ServerID) admin.Member {
+	out := admin.Member{
 		ID: peer.NodeName(m.ID), Address: string(m.Address), Voter: m.Suffrage == raft.Voter, Role: "follower",
 	}
 	switch {
@@ -86,7 +88,7 @@ func describeMember(m raft.Server, leader raft.ServerID) onced.Member {
 }
 
 // SetFinding reports a problem of the process that runs the node. An empty text removes it.
-func (n *Node) SetFinding(kind onced.FindingKind, text string) { n.findings.Set(kind, text) }
+func (n *Node) SetFinding(kind admin.FindingKind, text string) { n.findings.Set(kind, text) }
 
 // memberState is what a node knows about itself.
 type memberState struct {
@@ -94,7 +96,7 @@ type memberState struct {
 	NotReady     string `json:"not_ready,omitempty"`   // the error of Ready
 	CatchingUp   bool   `json:"catching_up,omitempty"` // it has not caught up with the leader since it started
 	LowSpace     bool   `json:"low_space,omitempty"`
-	onced.MemberInfo
+	admin.MemberInfo
 	Notices *noticeList `json:"notices,omitempty"` // nil if the caller already has them
 	down    bool        // the member does not respond
 }
@@ -140,7 +142,7 @@ func (n *Node) stateOf(ctx context.Context, m raft.Server) (s memberState, err e
 
 // Status returns the state of the cluster as this node sees it. It calls the other members to find
 // out which of them are down.
-func (n *Node) Status(ctx context.Context) onced.ClusterStatus {
+func (n *Node) Status(ctx context.Context) admin.ClusterStatus {
 	states := n.memberStates(ctx)
 	s := n.localStatus() // after the calls, because the leader may have changed in the meantime
 	s.Notices = n.notices.update(states)
@@ -178,7 +180,7 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 			s.NotReady = strangerAt(string(r.from.ID), refused)
 		}
 		if peer.IsCertificateError(r.err) {
-			s.NotReady = onced.NotTrusted
+			s.NotReady = admin.NotTrusted
 		}
 		if s.down = r.err != nil; s.down {
 			s.Findings = n.losses.of(r.from.ID)
@@ -195,19 +197,19 @@ func strangerAt(id string, refused *peer.StatusError) string {
 	case refused.Code != http.StatusMisdirectedRequest && strings.HasPrefix(refused.Text, "node "+id+" "):
 		return ""
 	case refused.Code == http.StatusNotFound && id == legacy.ServerID(peer.NodeName(id)):
-		return onced.NotMigrated // The first release does not know the call.
+		return admin.NotMigrated // The first release does not know the call.
 	}
 	return refused.Text
 }
 
 // localStatus is like Status, but does not call the other members.
-func (n *Node) localStatus() onced.ClusterStatus {
-	s := onced.ClusterStatus{
-		ClusterID: n.ClusterID(), NodeID: n.cfg.NodeID, Role: "starting", Members: []onced.Member{},
+func (n *Node) localStatus() admin.ClusterStatus {
+	s := admin.ClusterStatus{
+		ClusterID: n.ClusterID(), NodeID: n.cfg.NodeID, Role: "starting", Members: []admin.Member{},
 		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(), FeatureLevel: n.featureLevel(),
 	}
 	if atRest := n.table.Meta().AtRest; atRest.KeyID != "" {
-		s.Encryption = &onced.Encryption{Key: atRest.KeyID, Since: onced.Instant(atRest.KeySince), Earlier: strings.Fields(atRest.EarlierKeys)}
+		s.Encryption = &admin.Encryption{Key: atRest.KeyID, Since: onced.Instant(atRest.KeySince), Earlier: strings.Fields(atRest.EarlierKeys)}
 	}
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown
@@ -220,7 +222,7 @@ func (n *Node) localStatus() onced.ClusterStatus {
 		s.Routes = routes.WithoutSecrets()
 	}
 	if s.ClusterID == "" && n.cfg.ClusterID != "" {
-		s.Hints = []string{onced.HintWarning + fmt.Sprintf("%s has no data, and waits for cluster %s. Do not create a new cluster, "+
+		s.Hints = []string{reports.HintWarning + fmt.Sprintf("%s has no data, and waits for cluster %s. Do not create a new cluster, "+
 			"because it would run retries again. Start any node that has the data, and check the mounts of the data directories. "+
 			"If all data is lost, see docs/production.md#restore-a-backup", s.NodeID, n.cfg.ClusterID)}
 	}

@@ -8,9 +8,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/store"
 )
@@ -64,15 +64,15 @@ func updateTable(ctx context.Context, dir *store.Dir, log *slog.Logger, recoveri
 	return errors.Join(a.replayCommitted(ctx, mark), mark.Close())
 }
 
-// Export is like the method of onced.Transfer.
-func (s *StoredKeys) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
+// Export is like the method of admin.Transfer.
+func (s *StoredKeys) Export(ctx context.Context, cursor string) (admin.ExportResult, error) {
 	from, err := keys.ParseExportCursor(cursor)
 	if err != nil {
-		return onced.ExportResult{}, err
+		return admin.ExportResult{}, err
 	}
 	items, next, err := s.dir.Table().Export(from)
 	if err = errors.Join(err, ctx.Err()); err != nil {
-		return onced.ExportResult{}, fmt.Errorf("reading the data directory: %w", err)
+		return admin.ExportResult{}, fmt.Errorf("reading the data directory: %w", err)
 	}
 	return keys.ExportPage(items, next, s.dir.Table().Meta()), nil
 }

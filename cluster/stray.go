@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 // claimMemory is longer than the pause between two attempts of another cluster to reach its member.
@@ -25,6 +25,6 @@ func (n *Node) watchClaims() {
 				"that reach this node can run again. If it was rebuilt, stop it, move its data directory aside and keep it, and start it "+
 				"with peers and --replace %[1]s. If the other cluster is an old one, stop its nodes", n.cfg.NodeID, n.ClusterID(), claim.ClusterID)
 		}
-		n.findings.Set(onced.FindingStrayNode, text)
+		n.findings.Set(admin.FindingStrayNode, text)
 	})
 }

@@ -5,10 +5,11 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 )
 
-var importOne = onced.ImportRequest{Items: []onced.Item{
+var importOne = admin.ImportRequest{Items: []admin.Item{
 	{ID: onced.ID{Tenant: "acme", Key: "old"}, State: onced.StateCompleted, Response: &onced.Response{Status: 201}},
 }}
 

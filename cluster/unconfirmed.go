@@ -7,12 +7,12 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 )
 
 const maxLatestUnconfirmed = 20
 
-// UnconfirmedOrders returns the records of [onced.UnconfirmedOrders] in this node's table, the newest first.
+// UnconfirmedOrders returns the records of [admin.UnconfirmedOrders] in this node's table, the newest first.
 func (n *Node) UnconfirmedOrders() (records []onced.Record, _ error) {
 	rows, err := n.table.UnconfirmedOrders()
 	for _, row := range rows {
@@ -34,15 +34,15 @@ func (n *Node) watchUnconfirmed() {
 			n.fail(err)
 			return
 		}
-		orders, current := onced.UnconfirmedOrders{Count: len(records)}, map[onced.Token]bool{}
+		orders, current := admin.UnconfirmedOrders{Count: len(records)}, map[onced.Token]bool{}
 		for i, r := range records {
 			if i < maxLatestUnconfirmed {
-				orders.Latest = append(orders.Latest, onced.UnconfirmedOrder{Tenant: r.Tenant, KeyDigest: r.Digest(), Route: r.Route, Since: r.CompletedAt})
+				orders.Latest = append(orders.Latest, admin.UnconfirmedOrder{Tenant: r.Tenant, KeyDigest: r.Digest(), Route: r.Route, Since: r.CompletedAt})
 			}
 			current[r.Token] = logged[r.Token]
 			if !logged[r.Token] && n.servingTerm.Load() != 0 {
 				current[r.Token] = true
-				n.log.Warn("an order is unconfirmed", "reason", incident.UnconfirmedAdvice, "tenant", r.Tenant, "key_digest", r.Digest(), "route", r.Route)
+				n.log.Warn("an order is unconfirmed", "reason", admin.UnconfirmedAdvice, "tenant", r.Tenant, "key_digest", r.Digest(), "route", r.Route)
 			}
 		}
 		logged = current

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/admin"
 )
 
 // wantUnconfirmed verifies that each node reports these keys, and is healthy nevertheless.
@@ -18,8 +19,8 @@ func (c *virtualCluster) wantUnconfirmed(keys ...string) {
 	for _, n := range c.nodes {
 		s := n.Status(c.t.Context())
 		s.Assess(time.Now())
-		same := slices.EqualFunc(s.UnconfirmedOrders.Latest, keys, func(o onced.UnconfirmedOrder, key string) bool { return o.KeyDigest == id(key).Digest() })
-		if !same || s.UnconfirmedOrders.Count != len(keys) || s.Health != onced.Healthy {
+		same := slices.EqualFunc(s.UnconfirmedOrders.Latest, keys, func(o admin.UnconfirmedOrder, key string) bool { return o.KeyDigest == id(key).Digest() })
+		if !same || s.UnconfirmedOrders.Count != len(keys) || s.Health != admin.Healthy {
 			c.t.Fatalf("%s: got %+v and the problems %q, want %q", s.NodeID, s.UnconfirmedOrders, s.Problems, keys)
 		}
 	}

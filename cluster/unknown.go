@@ -9,9 +9,10 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/store"
 )
 
@@ -35,7 +36,7 @@ func (n *Node) watchUnknown() {
 		}
 		meta := n.table.Meta()
 		now := onced.Instant(meta.Clock)
-		scan := unknownScan{now: now, from: logged, routes: map[string]onced.UnknownKeys{}, stops: map[routeStop]int{}}
+		scan := unknownScan{now: now, from: logged, routes: map[string]admin.UnknownKeys{}, stops: map[routeStop]int{}}
 		scan.gateways = meta.RouteList()
 		add := func(row store.ListRow) (err error) {
 			if row.Row, err = meta.Shown(row.ID, row.Row, n.table.Row); err != nil {
@@ -62,7 +63,7 @@ func (n *Node) watchUnknown() {
 			n.fail(err)
 			return
 		}
-		routes := slices.SortedFunc(maps.Values(scan.routes), func(a, b onced.UnknownKeys) int {
+		routes := slices.SortedFunc(maps.Values(scan.routes), func(a, b admin.UnknownKeys) int {
 			return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Route, b.Route))
 		})
 		groups := scan.groups.List()
@@ -80,12 +81,12 @@ func (n *Node) watchUnknown() {
 // unknownScan collects the records whose outcome is unknown.
 type unknownScan struct {
 	now, from onced.Instant // new records became unknown between from and now
-	routes    map[string]onced.UnknownKeys
+	routes    map[string]admin.UnknownKeys
 	stops     map[routeStop]int
 	newest    []onced.Record // at least the last maxUnknownLines of the new records
 	newCount  int
-	gateways  onced.RouteList
-	groups    incident.Groups
+	gateways  routelist.RouteList
+	groups    admin.UnknownGroups
 }
 
 type routeStop struct {
@@ -106,7 +107,7 @@ func (s *unknownScan) add(row store.ListRow) {
 	record := fsm.RecordOf(row.ID, row.Row, int64(s.now))
 	since := record.UnknownSince()
 	if record.Operation != nil {
-		since = incident.Since(record)
+		since = admin.UnknownSince(record)
 	}
 	name := record.Route
 	if _, ok := s.routes[name]; !ok && len(s.routes) >= maxUnknownRoutes {
@@ -145,14 +146,14 @@ func (s *unknownScan) needsOperator(r onced.Record) bool {
 	if r.Unfinished || r.Operation != nil {
 		return false
 	}
-	hasLookup := incident.HasLookup(r)
+	hasLookup := admin.HasLookup(r)
 	if route := s.gateways.Find(r.RouteDigest); route != nil {
 		hasLookup = route.Lookup && !r.Subject.HasOrder() // Only an attempt looks an order up.
 	}
-	return !hasLookup || onced.StaysUnknown(max(r.UnknownSince(), protect.MayRunUntil(r)), s.now.Time())
+	return !hasLookup || admin.StaysUnknown(max(r.UnknownSince(), protect.MayRunUntil(r)), s.now.Time())
 }
 
-func (s *unknownScan) countNamed(route *onced.UnknownKeys, reason onced.StopReason) {
+func (s *unknownScan) countNamed(route *admin.UnknownKeys, reason onced.StopReason) {
 	route.Unfinished++
 	if reason == "" {
 		route.Resuming++

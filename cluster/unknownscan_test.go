@@ -3,13 +3,13 @@ package cluster
 import (
 	"testing"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
 func TestGroupsEndWhenTheScanBegins(t *testing.T) {
-	scan := unknownScan{now: 1000, routes: map[string]onced.UnknownKeys{}}
+	scan := unknownScan{now: 1000, routes: map[string]admin.UnknownKeys{}}
 	for _, at := range []int64{999, 1000, 1001} {
 		scan.add(store.ListRow{Row: &fsm.Row{Phase: fsm.PhaseUnknown, CreatedAt: 1, ReportedUnknownAt: at}})
 	}

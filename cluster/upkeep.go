@@ -15,9 +15,10 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/logs"
-	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/store"
 )
 
@@ -71,7 +72,7 @@ func newUpkeep(n *Node) *upkeep {
 }
 
 // SetEncryptionKeys replaces Config.EncryptionKeys, unless they were empty. The node keeps the old keys in memory, which may be
-// their last copy. If its files need one, it reports onced.FindingMissingKey until they are rewritten.
+// their last copy. If its files need one, it reports admin.FindingMissingKey until they are rewritten.
 func (n *Node) SetEncryptionKeys(ring crypt.Ring) error { return n.upkeep.setKeys(ring) }
 
 var _ onced.Eraser = (*Node)(nil)
@@ -131,11 +132,11 @@ func (u *upkeep) reportUpkeep(err error) {
 	// The work is canceled when a snapshot replaces the table, and then begins again.
 	if err == nil || errors.Is(err, context.Canceled) || u.ctx.Err() != nil {
 		u.purger.failed.Store(false)
-		u.findings.Set(onced.FindingOldBytes, "")
+		u.findings.Set(admin.FindingOldBytes, "")
 		return
 	}
 	u.purger.doing.Set(err.Error())
 	u.purger.failed.Store(true)
-	u.findings.Set(onced.FindingOldBytes, fmt.Sprintf("node %s cannot remove old data from its files, and keeps trying: %v", u.nodeID, err))
+	u.findings.Set(admin.FindingOldBytes, fmt.Sprintf("node %s cannot remove old data from its files, and keeps trying: %v", u.nodeID, err))
 	sleep(u.ctx, upkeepRetry)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/lab/linear"
 	"github.com/onced/onced/lab/memnet"
 )
@@ -29,7 +30,7 @@ func (h *history) randomValueCall(rng *rand.Rand) linear.Call {
 func sendValue(ctx context.Context, n *cluster.Node, c linear.Call) linear.Response {
 	keys := []string{c.Key, c.Key + " copy"}
 	if c.Verb == linear.GetValue {
-		read, err := n.ReadValues(ctx, onced.ReadValuesRequest{Tenant: "t", Keys: keys})
+		read, err := n.ReadValues(ctx, redistable.ReadValuesRequest{Tenant: "t", Keys: keys})
 		switch {
 		case err != nil:
 			return linear.Response{}
@@ -40,19 +41,19 @@ func sendValue(ctx context.Context, n *cluster.Node, c linear.Call) linear.Respo
 		}
 		return linear.Response{Outcome: linear.Applied, Body: string(read.Values[0].Data)}
 	}
-	r := onced.WriteValuesRequest{Tenant: "t"}
+	r := redistable.WriteValuesRequest{Tenant: "t"}
 	for _, key := range keys {
-		w := onced.ValueWrite{Key: key, Action: onced.DeleteValue, If: onced.IfPresent}
+		w := redistable.ValueWrite{Key: key, Action: redistable.DeleteValue, If: redistable.IfPresent}
 		switch c.Verb {
 		case linear.Set, linear.SetIfAbsent, linear.SetIfPresent:
-			w.Action, w.Data, w.Expiry.AfterMs = onced.SetValue, []byte(c.Body), c.Retention.Milliseconds()
-			w.If = map[linear.Verb]onced.ValueConditions{linear.SetIfAbsent: onced.IfAbsent, linear.SetIfPresent: onced.IfPresent}[c.Verb]
+			w.Action, w.Data, w.Expiry.AfterMs = redistable.SetValue, []byte(c.Body), c.Retention.Milliseconds()
+			w.If = map[linear.Verb]redistable.ValueConditions{linear.SetIfAbsent: redistable.IfAbsent, linear.SetIfPresent: redistable.IfPresent}[c.Verb]
 		case linear.GetAndDelete:
 			w.ReturnOld = true
 		case linear.DeleteIfBody:
-			w.If, w.EqualKey, w.EqualData = onced.IfEqual, key, []byte(c.Body)
+			w.If, w.EqualKey, w.EqualData = redistable.IfEqual, key, []byte(c.Body)
 		case linear.Expire:
-			w.Action, w.Expiry.AfterMs = onced.SetExpiry, c.Retention.Milliseconds()
+			w.Action, w.Expiry.AfterMs = redistable.SetExpiry, c.Retention.Milliseconds()
 		}
 		r.Writes = append(r.Writes, w)
 	}
@@ -75,19 +76,19 @@ func sendValue(ctx context.Context, n *cluster.Node, c linear.Call) linear.Respo
 // TestRepeatedWrite loses the reply to a write. Another client then changes the value, and the leader changes, so that
 // the node repeats the write. The repetition must not change the value, and must return the result of the first try.
 func TestRepeatedWrite(t *testing.T) {
-	test := func(t *testing.T, condition onced.ValueConditions) {
+	test := func(t *testing.T, condition redistable.ValueConditions) {
 		inVirtualTime(t, func(*cluster.Config) {}, func(c *virtualCluster) {
 			leader, follower := c.leader(), c.follower()
-			set := func(node int, key, data string, condition onced.ValueConditions) error {
-				results, err := c.nodes[node].WriteValues(context.Background(), onced.WriteValuesRequest{Tenant: "t", Writes: []onced.ValueWrite{
-					{Key: key, Action: onced.SetValue, Data: []byte(data), If: condition}}})
+			set := func(node int, key, data string, condition redistable.ValueConditions) error {
+				results, err := c.nodes[node].WriteValues(context.Background(), redistable.WriteValuesRequest{Tenant: "t", Writes: []redistable.ValueWrite{
+					{Key: key, Action: redistable.SetValue, Data: []byte(data), If: condition}}})
 				if err == nil && !results[0].Applied {
 					err = fmt.Errorf("setting %s to %s was refused", key, data)
 				}
 				return err
 			}
 			check := func(want string) error {
-				read, err := c.nodes[leader].ReadValues(context.Background(), onced.ReadValuesRequest{Tenant: "t", Keys: []string{"k"}})
+				read, err := c.nodes[leader].ReadValues(context.Background(), redistable.ReadValuesRequest{Tenant: "t", Keys: []string{"k"}})
 				if err == nil && (read.Values[0] == nil || string(read.Values[0].Data) != want) {
 					err = fmt.Errorf("got %+v, want %s", read.Values[0], want)
 				}
@@ -106,19 +107,19 @@ func TestRepeatedWrite(t *testing.T) {
 		})
 	}
 	t.Run("SET", func(t *testing.T) { test(t, 0) })
-	t.Run("SET NX", func(t *testing.T) { test(t, onced.IfAbsent) })
+	t.Run("SET NX", func(t *testing.T) { test(t, redistable.IfAbsent) })
 }
 
 // TestExpiredValue reads a value that has expired since the last log entry, so that no table contains the time yet.
 func TestExpiredValue(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
-		write := onced.ValueWrite{Key: "k", Action: onced.SetValue, Expiry: onced.ExpiryTime{AfterMs: 100}}
-		if _, err := c.nodes[0].WriteValues(context.Background(), onced.WriteValuesRequest{Tenant: "t", Writes: []onced.ValueWrite{write}}); err != nil {
+		write := redistable.ValueWrite{Key: "k", Action: redistable.SetValue, Expiry: redistable.ExpiryTime{AfterMs: 100}}
+		if _, err := c.nodes[0].WriteValues(context.Background(), redistable.WriteValuesRequest{Tenant: "t", Writes: []redistable.ValueWrite{write}}); err != nil {
 			c.t.Fatal(err)
 		}
 		time.Sleep(105 * time.Millisecond)
 		for i, n := range c.nodes {
-			read, err := n.ReadValues(context.Background(), onced.ReadValuesRequest{Tenant: "t", Keys: []string{"k"}})
+			read, err := n.ReadValues(context.Background(), redistable.ReadValuesRequest{Tenant: "t", Keys: []string{"k"}})
 			if err != nil || read.Values[0] != nil {
 				c.t.Errorf("n%d: got %+v, %v; want no value", i+1, read.Values[0], err)
 			}
@@ -130,11 +131,11 @@ func TestExpiredValue(t *testing.T) {
 func TestLargeRead(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1, nil)
-	n, data := c.nodes[0], make([]byte, onced.MaxReadBytes/2)
-	read := onced.ReadValuesRequest{Tenant: "t"}
+	n, data := c.nodes[0], make([]byte, redistable.MaxReadBytes/2)
+	read := redistable.ReadValuesRequest{Tenant: "t"}
 	for _, key := range []string{"a", "b", "c"} {
-		w := onced.ValueWrite{Key: key, Action: onced.SetValue, Data: data}
-		if _, err := n.WriteValues(t.Context(), onced.WriteValuesRequest{Tenant: "t", Writes: []onced.ValueWrite{w}}); err != nil {
+		w := redistable.ValueWrite{Key: key, Action: redistable.SetValue, Data: data}
+		if _, err := n.WriteValues(t.Context(), redistable.WriteValuesRequest{Tenant: "t", Writes: []redistable.ValueWrite{w}}); err != nil {
 			t.Fatal(err)
 		}
 		read.Keys = append(read.Keys, key)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // waitAfterPending answers the question about an order with pending, and then waits. The channel receives the time at which
@@ -72,8 +73,8 @@ func TestWaiterWakesAfterItsAnswer(t *testing.T) {
 		}
 
 		c.wantWoken(c.waitAfterPending(paying("imported", "imported")), "an import", func() error {
-			item := onced.Item{ID: id("imported"), State: onced.StateCompleted, Response: done}
-			_, err := n.Import(ctx, onced.ImportRequest{Items: []onced.Item{item}})
+			item := admin.Item{ID: id("imported"), State: onced.StateCompleted, Response: done}
+			_, err := n.Import(ctx, admin.ImportRequest{Items: []admin.Item{item}})
 			return err
 		})
 

@@ -17,14 +17,14 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 )
 
 // oneNode is an httpapi.Cluster.
 type oneNode struct{}
 
-func (oneNode) Status(context.Context) onced.ClusterStatus { return onced.ClusterStatus{NodeID: "n1"} }
+func (oneNode) Status(context.Context) admin.ClusterStatus { return admin.ClusterStatus{NodeID: "n1"} }
 func (oneNode) Ready() error                               { return nil }
 func (oneNode) Role() string                               { return "leader" }
 
@@ -204,7 +204,7 @@ func TestStopTextsAreThoseOfTheCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for s, remedy := range incident.Remedies {
+	for s, remedy := range admin.Remedies {
 		if line := fmt.Sprintf("%s: ['%s', '%s'],", s, s.Explanation(), remedy); !strings.Contains(string(script), line) {
 			t.Errorf("named.js lacks the line %s", line)
 		}

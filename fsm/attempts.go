@@ -5,13 +5,14 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file keeps the attempts of a record (spec §3.15).
 
 // keepsAttempts reports whether the table may store the attempts of a key.
 func (x reader) keepsAttempts(id onced.ID) bool {
-	return id.Scope != onced.InternalScope && x.Meta().FeatureLevel() >= LookupLevel
+	return id.Scope != stored.InternalScope && x.Meta().FeatureLevel() >= LookupLevel
 }
 
 // attemptNumber returns the onced.Attempt.Number of the row's latest attempt.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 // checksummer hashes every write and outcome of an entry, together with the checksum of the
@@ -73,7 +74,7 @@ func (s *checksummer) PutSession(name string, session *Session, lane int) {
 }
 
 // PutDecision implements Tx.
-func (s *checksummer) PutDecision(item DueItem, d *onced.Decision) {
+func (s *checksummer) PutDecision(item DueItem, d *admin.Decision) {
 	b := binary.AppendUvarint(append(s.buf[:0], 'd'), item.Decision)
 	if d != nil {
 		b = AppendDecision(b, d)

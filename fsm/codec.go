@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 // The first byte of an encoded row, decision, or response is its version.
@@ -155,7 +156,7 @@ func DecodeRow(b []byte) (*Row, error) {
 }
 
 // AppendDecision appends the encoding of d to b.
-func AppendDecision(b []byte, d *onced.Decision) []byte {
+func AppendDecision(b []byte, d *admin.Decision) []byte {
 	b = binary.AppendVarint(append(b, decisionVersion), int64(d.At))
 	b = binary.AppendUvarint(appendID(b, d.ID), uint64(d.Attempt))
 	for _, text := range []string{d.Who, d.Action, d.Reason, d.Route, d.Request} {
@@ -165,10 +166,10 @@ func AppendDecision(b []byte, d *onced.Decision) []byte {
 }
 
 // DecodeDecision decodes a decision. It does not retain b.
-func DecodeDecision(b []byte) (*onced.Decision, error) {
+func DecodeDecision(b []byte) (*admin.Decision, error) {
 	d := decoder{b: b}
 	version := d.byte()
-	decision := &onced.Decision{
+	decision := &admin.Decision{
 		At:      onced.Instant(d.varint()),
 		ID:      onced.ID{Tenant: string(d.bytes()), Scope: string(d.bytes()), Key: onced.Key(d.bytes())},
 		Attempt: uint32(d.uvarint()),

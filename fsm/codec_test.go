@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 var fullRow = fsm.Row{
@@ -121,7 +122,7 @@ func TestRowEncoding(t *testing.T) {
 }
 
 func TestDecisionCodec(t *testing.T) {
-	want := onced.Decision{ID: onced.ID{Tenant: "t", Scope: "s", Key: "k"}, At: 1, Who: "w", Action: "a", Reason: "r", Route: "o", Request: "q", Attempt: 2}
+	want := admin.Decision{ID: onced.ID{Tenant: "t", Scope: "s", Key: "k"}, At: 1, Who: "w", Action: "a", Reason: "r", Route: "o", Request: "q", Attempt: 2}
 	for field, value := range reflect.ValueOf(want).Fields() {
 		if value.IsZero() {
 			t.Errorf("set %s, so that this test verifies its encoding", field.Name)
@@ -155,7 +156,7 @@ func allCommands() []*command.Command {
 	id := &command.ID{Tenant: "t", Scope: "s", Key: []byte("k")}
 	response := &command.Response{Status: 201, Headers: []*command.Header{{Name: []byte("A"), Value: []byte("b")}},
 		Body: []byte("c"), BodyOmitted: true, Reference: "d"}
-	decision := &command.Decision{Id: id, Action: onced.DecisionReleased, Who: "w", Reason: "r"}
+	decision := &command.Decision{Id: id, Action: admin.DecisionReleased, Who: "w", Reason: "r"}
 	return []*command.Command{
 		{NotAfterMs: 9, Kind: &command.Command_Reserve{Reserve: &command.Reserve{Id: id, Fingerprint: []byte("f"), Owner: "o",
 			LeaseMs: 1, RetentionMs: 2, TombstoneMs: 3, Retry: true, Takeover: 4, MaxKeys: 5, Route: "r", Request: "q", Service: "s", TimeoutMs: 6, ProbeAfterMs: 7}}},
@@ -186,8 +187,8 @@ func allCommands() []*command.Command {
 		{Kind: &command.Command_Erase{Erase: &command.Erase{Records: []*command.ID{id}, Values: []*command.ID{id}, Sessions: []string{"s"}, Who: "w", Reason: "r",
 			Decisions: []*command.ErasedDecision{{Number: 1, AtMs: 2, Decision: decision, Route: "o", Attempt: 3}},
 			Notes:     []*command.ErasedNote{{Id: id, Body: []byte("b")}}}}},
-		fsm.APITokensCommand(onced.APITokenChange{Who: "w", Revoke: []onced.TokenDigest{{2}}, Confirm: []onced.TokenDigest{{3}},
-			Create: &onced.APIToken{Digest: onced.TokenDigest{1}, Name: "n", Tenant: "t", Roles: []string{"client"}, ExpiresAt: 4}}),
+		fsm.APITokensCommand(admin.APITokenChange{Who: "w", Revoke: []admin.TokenDigest{{2}}, Confirm: []admin.TokenDigest{{3}},
+			Create: &admin.APIToken{Digest: admin.TokenDigest{1}, Name: "n", Tenant: "t", Roles: []string{"client"}, ExpiresAt: 4}}),
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file implements spec §3.17. The command names everything that it changes, so its sender decides how much work it is.
@@ -54,7 +56,7 @@ func (x executor) eraseRecord(id onced.ID, c *command.Erase) error {
 	if err != nil || row == nil {
 		return err
 	}
-	if id.Scope == onced.InternalScope { // Without its response, such a record would only mislead.
+	if id.Scope == stored.InternalScope { // Without its response, such a record would only mislead.
 		return x.put(id, row, nil)
 	}
 	if id.Scope == OrderScope { // It blocks nothing. A caller that loses its question gets another one.
@@ -69,7 +71,7 @@ func (x executor) eraseRecord(id onced.ID, c *command.Erase) error {
 	if c.Reason == "" || row.IsErased() {
 		return nil
 	}
-	d := &command.Decision{Id: idMessage(id), Action: onced.DecisionErased, Who: c.Who, Reason: c.Reason}
+	d := &command.Decision{Id: idMessage(id), Action: admin.DecisionErased, Who: c.Who, Reason: c.Reason}
 	return x.addDecision(d, &Row{Route: row.Route, Attempt: row.Attempt})
 }
 
@@ -120,7 +122,7 @@ func (x executor) keepErased(id onced.ID, old, row *Row) error {
 // and a lookup without the account or the URL could wrongly find nothing.
 func (r *Row) scrub(id onced.ID) error {
 	e := r.edit()
-	r.Fingerprint, r.Request, r.Checkpoint = onced.ErasedFingerprint(id, r.Fingerprint), "", nil
+	r.Fingerprint, r.Request, r.Checkpoint = stored.ErasedFingerprint(id, r.Fingerprint), "", nil
 	r.UnknownReason, e.Attempts = erasedReason(r.UnknownReason), slices.Clone(e.Attempts)
 	for i, a := range e.Attempts {
 		e.Attempts[i].UnknownReason = erasedReason(a.UnknownReason)
@@ -145,7 +147,7 @@ func erasedReason(reason string) string {
 	if reason == "" {
 		return ""
 	}
-	return onced.ErasedReason
+	return stored.ErasedReason
 }
 
 // erasedResponse is onced.Response.Erased for an encoded response.
@@ -166,22 +168,22 @@ func (r *Row) hadResponse(encoded []byte) bool {
 // hasFingerprint reports whether a request with a fingerprint can be that of the row. The record of an erased row shows the
 // fingerprint "", which clients send back if their tags match.
 func (r *Row) hasFingerprint(id onced.ID, fingerprint string) bool {
-	return r.Fingerprint == fingerprint || r.IsErased() && (fingerprint == "" || r.Fingerprint == onced.ErasedFingerprint(id, fingerprint))
+	return r.Fingerprint == fingerprint || r.IsErased() && (fingerprint == "" || r.Fingerprint == stored.ErasedFingerprint(id, fingerprint))
 }
 
 // mergeErased is mergeRow for an erased row that shareErasure has not matched with the other one. It changes no content.
-func (x executor) mergeErased(id onced.ID, old, row *Row) (onced.ImportOutcome, error) {
+func (x executor) mergeErased(id onced.ID, old, row *Row) (admin.ImportOutcome, error) {
 	switch {
-	case !old.AnyFingerprint && !row.AnyFingerprint && onced.ErasedFingerprint(id, old.Fingerprint) != onced.ErasedFingerprint(id, row.Fingerprint),
+	case !old.AnyFingerprint && !row.AnyFingerprint && stored.ErasedFingerprint(id, old.Fingerprint) != stored.ErasedFingerprint(id, row.Fingerprint),
 		old.subject().Contradicts(row.subject()), len(row.subject().Guards()) > len(old.subject().Guards()), lacksGuard(old, row),
 		old.Settled() != row.Settled():
-		return onced.ImportConflict, nil
+		return admin.ImportConflict, nil
 	case !old.Imported || !old.Settled() || row.ExpiresAt() <= old.ExpiresAt() && row.Tombstone <= old.Tombstone:
-		return onced.ImportPresent, nil
+		return admin.ImportPresent, nil
 	}
 	next := *old
 	next.Retention, next.Tombstone = max(old.ExpiresAt(), row.ExpiresAt())-old.CompletedAt, max(old.Tombstone, row.Tombstone)
-	return onced.ImportPresent, x.put(id, old, &next)
+	return admin.ImportPresent, x.put(id, old, &next)
 }
 
 // eraseValue keeps the expiration of a value, and whether it is a marker.
@@ -230,7 +232,7 @@ func withoutOldValues(results []byte) (erased []byte) {
 
 // eraseDecision replaces a decision with a copy that has no Request, unless it has expired.
 func (x executor) eraseDecision(c *command.ErasedDecision) {
-	d := &onced.Decision{
+	d := &admin.Decision{
 		ID: recordID(c.Decision.GetId()), At: onced.Instant(c.AtMs), Who: c.Decision.GetWho(), Action: c.Decision.GetAction(),
 		Reason: c.Decision.GetReason(), Route: c.Route, Attempt: c.Attempt,
 	}
@@ -243,7 +245,7 @@ func (x executor) eraseDecision(c *command.ErasedDecision) {
 func (x executor) replaceNote(c *command.ErasedNote) error {
 	id := recordID(c.Id)
 	row, err := x.Row(id)
-	if err != nil || row == nil || row.Phase != PhaseCompleted || id.Scope != onced.InternalScope {
+	if err != nil || row == nil || row.Phase != PhaseCompleted || id.Scope != stored.InternalScope {
 		return err
 	}
 	response, err := DecodeResponse(row.Response)
@@ -270,7 +272,7 @@ func (e *Erasure) AddValue(id onced.ID) { e.c.Values = append(e.c.Values, idMess
 func (e *Erasure) AddSession(name string) { e.c.Sessions = append(e.c.Sessions, name) }
 
 // AddDecision adds the Request of a stored decision.
-func (e *Erasure) AddDecision(number uint64, d *onced.Decision) {
+func (e *Erasure) AddDecision(number uint64, d *admin.Decision) {
 	e.c.Decisions = append(e.c.Decisions, &command.ErasedDecision{
 		Number: number, AtMs: int64(d.At), Route: d.Route, Attempt: d.Attempt,
 		Decision: &command.Decision{Id: idMessage(d.ID), Action: d.Action, Who: d.Who, Reason: d.Reason},

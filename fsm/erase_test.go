@@ -13,6 +13,9 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/stored"
 )
 
 // card is in every field that can have a customer's data.
@@ -34,7 +37,7 @@ func genWithCard(t *rapid.T, table *fsmtest.Table, owner string, steps bool) *co
 		Subject: &onced.Subject{Labels: map[string]string{"card": card, "note": "x" + card}, OncePer: onced.Guard{Label: "card", Name: "pay"}},
 	}
 	if name := rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "step"); steps && name != "" && op != nil {
-		r.ID = onced.ID{Tenant: opID.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(opID, card), name)}
+		r.ID = onced.ID{Tenant: opID.Tenant, Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(opID, card), name)}
 		r.Step, r.Steps, r.Subject, r.Fingerprint = &onced.Step{Name: name, Key: opID.Key, Token: onced.Token(op.Token)}, false, nil, ""
 	}
 	id, token, question := r.ID, onced.Token(1), onced.Token(1)
@@ -66,7 +69,7 @@ func genWithCard(t *rapid.T, table *fsmtest.Table, owner string, steps bool) *co
 	case 7:
 		return fsm.AnswerCommand(onced.AnswerRequest{ID: id, Token: question, NotExecuted: true})
 	case 8:
-		return fsm.ImportCommand(onced.ImportRequest{Items: []onced.Item{{ID: id, State: onced.StateCompleted, Request: r.Request, Response: response, Subject: r.Subject}}})
+		return fsm.ImportCommand(admin.ImportRequest{Items: []admin.Item{{ID: id, State: onced.StateCompleted, Request: r.Request, Response: response, Subject: r.Subject}}})
 	case 9:
 		return &command.Command{Kind: &command.Command_Expire{Expire: &command.Expire{Limit: 10}}}
 	case 10:
@@ -141,10 +144,10 @@ func checkErasedCopy(t *rapid.T, id onced.ID, row *fsm.Row, now int64) {
 	if err != nil || item.Validate() != nil {
 		t.Fatalf("exporting %q: %v, %v", id, err, item.Validate())
 	}
-	other, items := fsmtest.NewTable(), fsm.ImportCommand(onced.ImportRequest{Items: []onced.Item{item, item}})
+	other, items := fsmtest.NewTable(), fsm.ImportCommand(admin.ImportRequest{Items: []admin.Item{item, item}})
 	outcomes, _ := fsm.ImportResult(apply(t, other, 1, now, items))
 	copied, _ := other.Row(id)
-	if !slices.Equal(outcomes, []onced.ImportOutcome{onced.ImportAdded, onced.ImportPresent}) || !copied.IsErased() ||
+	if !slices.Equal(outcomes, []admin.ImportOutcome{admin.ImportAdded, admin.ImportPresent}) || !copied.IsErased() ||
 		copied.Fingerprint != row.Fingerprint || !slices.Equal(copied.GuardIDs(id), row.GuardIDs(id)) {
 		t.Fatalf("importing %+v twice: %v, %+v", item, outcomes, copied)
 	}
@@ -179,7 +182,7 @@ func TestErasedRecord(t *testing.T) {
 	run(fsm.OutcomeAlreadyCompleted, complete(200))
 	run(fsm.OutcomeConflict, reserve("B"))
 	run(fsm.OutcomeDone, eraseCommand(id))
-	if got := table.Decisions(); len(got) != 1 || got[0].Action != onced.DecisionErased {
+	if got := table.Decisions(); len(got) != 1 || got[0].Action != admin.DecisionErased {
 		t.Errorf("got the decisions %+v, want one erasure", got)
 	}
 	replay, err := fsm.ReserveResult(id, run(fsm.OutcomeReplayed, reserve("A")))
@@ -194,14 +197,14 @@ func TestErasedRecord(t *testing.T) {
 // TestErasedSession repeats a GETDEL after its result has been erased.
 func TestErasedSession(t *testing.T) {
 	table := fsmtest.NewTable()
-	write := func(sequence uint64, w onced.ValueWrite) *command.Command {
-		return fsm.WriteValuesCommand(onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []onced.ValueWrite{w}}, "s", 0, sequence)
+	write := func(sequence uint64, w redistable.ValueWrite) *command.Command {
+		return fsm.WriteValuesCommand(redistable.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []redistable.ValueWrite{w}}, "s", 0, sequence)
 	}
 	var e fsm.Erasure
 	e.AddSession("s")
-	take := write(2, onced.ValueWrite{Action: onced.DeleteValue, ReturnOld: true})
+	take := write(2, redistable.ValueWrite{Action: redistable.DeleteValue, ReturnOld: true})
 	results, err := fsm.Apply(table, 1, &command.Entry{Version: fsm.Version, Commands: []*command.Command{
-		write(1, onced.ValueWrite{Action: onced.SetValue, Data: []byte(card)}), take, e.Command("", ""), take,
+		write(1, redistable.ValueWrite{Action: redistable.SetValue, Data: []byte(card)}), take, e.Command("", ""), take,
 	}})
 	if err != nil {
 		t.Fatal(err)

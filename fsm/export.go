@@ -1,11 +1,15 @@
 package fsm
 
-import "github.com/onced/onced"
+import (
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
+)
 
 // ExportRow returns a record as an item. Its state is StateAbsent if the record has ended. A running operation is
 // unknown, because its holder reports the outcome only to this cluster.
-func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
-	item = onced.Item{
+func ExportRow(id onced.ID, r *Row, now int64) (item admin.Item, err error) {
+	item = admin.Item{
 		ID: id, State: r.StateAt(now), Attempt: r.Attempt, CreatedAt: onced.Instant(r.CreatedAt), Tombstone: duration(r.Tombstone),
 		Route: r.Route, Request: r.Request, UnknownReason: r.UnknownReason, Checkpoint: r.Checkpoint,
 		Subject: r.subject(), Declined: r.extra().Standing.Declined, Allowed: r.extra().Standing.Allowed, Erased: r.IsErased(),
@@ -29,10 +33,10 @@ func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
 	return item, err
 }
 
-// ExportRoutes returns onced.ExportResult.Routes, without what describes only the gateways of this cluster.
-func ExportRoutes(m Meta) (routes []onced.RouteState) {
+// ExportRoutes returns admin.ExportResult.Routes, without what describes only the gateways of this cluster.
+func ExportRoutes(m Meta) (routes []routelist.RouteState) {
 	for _, s := range m.RouteList().Routes {
-		if s.Status == onced.RouteActive {
+		if s.Status == routelist.RouteActive {
 			s.SeenAt, s.RefusedAt, s.InUse, s.BusyUntil, s.UnguardedAt = 0, 0, false, 0, 0
 			routes = append(routes, s)
 		}
@@ -41,10 +45,10 @@ func ExportRoutes(m Meta) (routes []onced.RouteState) {
 }
 
 // ExportValue returns a value as an item. Its state is StateAbsent if the value has expired.
-func ExportValue(id onced.ID, v *Value, now int64) onced.Item {
-	item := onced.Item{
+func ExportValue(id onced.ID, v *Value, now int64) admin.Item {
+	item := admin.Item{
 		ID: id, State: onced.StateCompleted, Value: new(string(v.Data)), Erased: v.Erased,
-		CreatedAt: onced.Instant(v.WrittenAt), ExpiresAt: min(onced.Instant(v.ExpiresAt), onced.MaxInstant),
+		CreatedAt: onced.Instant(v.WrittenAt), ExpiresAt: min(onced.Instant(v.ExpiresAt), admin.MaxInstant),
 	}
 	switch {
 	case v.At(now) == nil:

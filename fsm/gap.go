@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -29,15 +30,15 @@ func attemptTime(timeout, probeAfter int64) onced.Instant {
 func withClockError(d int64) int64 { return d + d/100 + 100 }
 
 // holderTime is like attemptTime, but for a holder that can still renew its lease. It may start as late as that ends.
-func holderTime(r *onced.Route) onced.Instant {
+func holderTime(r *routelist.Route) onced.Instant {
 	return attemptTime(r.LeaseMs+r.TimeoutMs, r.ProbeAfterMs)
 }
 
 // WithGap returns the metadata for a new cluster that takes over the table. Its gap begins with its first entry, because
 // the old cluster may run until then.
-func (m Meta) WithGap(cause onced.GapCause) Meta {
+func (m Meta) WithGap(cause routelist.GapCause) Meta {
 	e := editRoutes(m)
-	e.Gap = onced.Gap{Cause: cause}
+	e.Gap = routelist.Gap{Cause: cause}
 	m.Routes, m.RaisedLevel = e.result(m.Routes), max(m.RaisedLevel, RouteLevel)
 	return m
 }
@@ -55,15 +56,15 @@ func (m *Meta) beginGap() {
 func (e *routeEditor) reportLoss(member string) {
 	if member != "" && !slices.Contains(e.losses, member) {
 		e.losses = slices.Concat(e.losses[max(0, len(e.losses)+1-maxLosses):], []string{member})
-		e.openGap(onced.GapLostKeys)
+		e.openGap(routelist.GapLostKeys)
 	}
 }
 
 // openGap gives all routes a gap, including those that no gateway has claimed yet.
-func (e *routeEditor) openGap(cause onced.GapCause) {
-	e.Gap = onced.Gap{Cause: cause, Since: e.Now}
+func (e *routeEditor) openGap(cause routelist.GapCause) {
+	e.Gap = routelist.Gap{Cause: cause, Since: e.Now}
 	for i := range e.Routes {
-		if s := &e.Routes[i]; s.Status == onced.RouteActive {
+		if s := &e.Routes[i]; s.Status == routelist.RouteActive {
 			e.addGap(s, cause, e.Now)
 		}
 	}
@@ -72,17 +73,17 @@ func (e *routeEditor) openGap(cause onced.GapCause) {
 // startGap gives a route a gap, because its requests have bypassed the cluster. It returns false unless the route is active.
 func (e *routeEditor) startGap(digest string) bool {
 	s := e.Find(digest)
-	if s == nil || s.Status != onced.RouteActive {
+	if s == nil || s.Status != routelist.RouteActive {
 		return false
 	}
-	e.addGap(s, onced.GapBypass, e.Now)
+	e.addGap(s, routelist.GapBypass, e.Now)
 	s.LiveUntil = max(s.LiveUntil, s.Gap.Until) // Otherwise, other settings could replace the route, and drop its gap.
 	return true
 }
 
 // addGap gives a route a gap for one retention period after the last attempt from before it can have ended.
-func (e *routeEditor) addGap(s *onced.RouteState, cause onced.GapCause, since onced.Instant) {
-	g := onced.Gap{Cause: cause, Since: since, QuietAt: since + attemptTime(s.TimeoutMs, s.ProbeAfterMs)}
+func (e *routeEditor) addGap(s *routelist.RouteState, cause routelist.GapCause, since onced.Instant) {
+	g := routelist.Gap{Cause: cause, Since: since, QuietAt: since + attemptTime(s.TimeoutMs, s.ProbeAfterMs)}
 	if since == e.Now {
 		g.QuietAt = max(g.QuietAt, s.BusyUntil)
 	}
@@ -91,7 +92,7 @@ func (e *routeEditor) addGap(s *onced.RouteState, cause onced.GapCause, since on
 }
 
 // merge returns a gap that covers both, with the cause of the later one.
-func (e *routeEditor) merge(a, b onced.Gap) onced.Gap {
+func (e *routeEditor) merge(a, b routelist.Gap) routelist.Gap {
 	switch {
 	case !b.OpenAt(e.Now):
 		return a
@@ -107,13 +108,13 @@ func (e *routeEditor) merge(a, b onced.Gap) onced.Gap {
 // endGaps returns false if a digest belongs to no route.
 func (e *routeEditor) endGaps(digests []string, all bool, level uint32) bool {
 	if all && level >= NamedLevel { // The named operations from before the gap stay stopped.
-		e.Gap = onced.Gap{Since: e.Gap.Since}
+		e.Gap = routelist.Gap{Since: e.Gap.Since}
 	} else if all {
-		e.Gap = onced.Gap{}
+		e.Gap = routelist.Gap{}
 	}
 	for i := range e.Routes {
 		if all || slices.Contains(digests, e.Routes[i].ID) {
-			e.Routes[i].Gap = onced.Gap{}
+			e.Routes[i].Gap = routelist.Gap{}
 		}
 	}
 	return !slices.ContainsFunc(digests, func(d string) bool { return e.Find(d) == nil })
@@ -121,9 +122,9 @@ func (e *routeEditor) endGaps(digests []string, all bool, level uint32) bool {
 
 // clusterGap returns the cluster's gap with the latest times of the routes, or none if it is over. Without routes, it
 // assumes the default retention.
-func clusterGap(g onced.Gap, l *onced.RouteList) onced.Gap {
+func clusterGap(g routelist.Gap, l *routelist.RouteList) routelist.Gap {
 	if g.Cause == "" || g.Since == 0 {
-		return onced.Gap{Cause: g.Cause}
+		return routelist.Gap{Cause: g.Cause}
 	}
 	g.QuietAt = g.Since
 	if len(l.Routes) == 0 {
@@ -137,13 +138,13 @@ func clusterGap(g onced.Gap, l *onced.RouteList) onced.Gap {
 		}
 	}
 	if !g.OpenAt(l.Now) {
-		return onced.Gap{}
+		return routelist.Gap{}
 	}
 	return g
 }
 
 // quietAt returns the GapQuietAt for a new reservation. route can be nil.
-func (x reader) quietAt(id onced.ID, route *onced.RouteState, c *command.Reserve) (int64, error) {
+func (x reader) quietAt(id onced.ID, route *routelist.RouteState, c *command.Reserve) (int64, error) {
 	if route == nil || !route.Gap.OpenAt(onced.Instant(x.now)) {
 		return 0, nil
 	}
@@ -171,7 +172,7 @@ func (m Meta) InGap(row *Row) *Row {
 	if row.Digest == "" && row.Service == "" {
 		return row
 	}
-	var gap onced.Gap
+	var gap routelist.Gap
 	if route := m.Routes.find(row.Digest); route != nil {
 		gap = route.Gap
 	} else if m.Routes.Gap.Cause != "" { // A gateway of an earlier release has written it.
@@ -189,7 +190,7 @@ func (m Meta) InGap(row *Row) *Row {
 // the reservation anymore: a series of slow renewals could delay its start for longer than holderTime allows.
 func (x reader) isRetired(row *Row) bool {
 	route := x.Meta().Routes.find(row.Digest)
-	return route != nil && route.Status == onced.RouteRetired
+	return route != nil && route.Status == routelist.RouteRetired
 }
 
 // exemptFromGap remembers that an operator has released a key that was reserved during a gap. Otherwise, a lookup that

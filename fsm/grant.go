@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file starts the attempt of a reserve that has passed its phases.
@@ -73,7 +74,7 @@ func (r *request) earlierMayHaveRun() bool {
 
 // grant starts a new attempt: it fills in next and stores it, unless the owner is canceled or the
 // tenant has reached its quota. route can be nil.
-func (x executor) grant(r *request, next Row, route *onced.RouteState) (*Row, Outcome, error) {
+func (x executor) grant(r *request, next Row, route *routelist.RouteState) (*Row, Outcome, error) {
 	until, err := x.CanceledUntil(r.id, r.Owner)
 	if err != nil {
 		return nil, 0, err

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
 )
 
 // guardedKeys are few enough for a guard to remember all of them.
@@ -40,11 +41,11 @@ func genGuarded(t *rapid.T, table *fsmtest.Table, owner string) *command.Command
 	case 5:
 		return fsm.AllowCommand(onced.AllowRequest{ID: id, Token: token})
 	case 6:
-		item := onced.Item{ID: id, State: onced.StateUnknown, Subject: s, Retention: 10 * time.Millisecond, Tombstone: tombstone}
+		item := admin.Item{ID: id, State: onced.StateUnknown, Subject: s, Retention: 10 * time.Millisecond, Tombstone: tombstone}
 		if response != nil {
 			item.State, item.Response = onced.StateCompleted, response
 		}
-		return fsm.ImportCommand(onced.ImportRequest{Items: []onced.Item{item}})
+		return fsm.ImportCommand(admin.ImportRequest{Items: []admin.Item{item}})
 	case 12:
 		return eraseCommand(id)
 	default:

@@ -8,13 +8,14 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 // ImportLevel is the feature level that imports need. Only an import sets Row.Imported, Row.AnyFingerprint, and
 // Value.Imported, so they have no effect on a cluster of a lower level.
 const ImportLevel = 3
 
-// importItems implements spec §5.16. It returns one onced.ImportOutcome for each item.
+// importItems implements spec §5.16. It returns one admin.ImportOutcome for each item.
 func (x executor) importItems(c *command.Import) ([]byte, error) {
 	outcomes := make([]byte, len(c.Items))
 	for i, item := range c.Items {
@@ -23,7 +24,7 @@ func (x executor) importItems(c *command.Import) ([]byte, error) {
 			store = x.importValue
 		}
 		outcome, err := store(recordID(item.Id), item, c.MaxKeys)
-		if changed := outcome == onced.ImportAdded || outcome == onced.ImportUpdated; err == nil && (changed || outcome == onced.ImportPresent) {
+		if changed := outcome == admin.ImportAdded || outcome == admin.ImportUpdated; err == nil && (changed || outcome == admin.ImportPresent) {
 			err = x.importSteps(recordID(item.Id), item, changed)
 		}
 		if err != nil {
@@ -34,7 +35,7 @@ func (x executor) importItems(c *command.Import) ([]byte, error) {
 	return outcomes, nil
 }
 
-func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (onced.ImportOutcome, error) {
+func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (admin.ImportOutcome, error) {
 	old, err := x.Row(id)
 	if err != nil {
 		return 0, err
@@ -49,14 +50,14 @@ func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (onc
 	isExport := item.Attempt != 0 && item.CreatedAtMs != 0 && !item.AnyFingerprint // The row of a table has no fingerprint.
 	switch {
 	case row.StateAt(x.now) == onced.StateAbsent:
-		return onced.ImportExpired, nil
+		return admin.ImportExpired, nil
 	case followsSource && isExport && old.StateAt(x.now) != onced.StateAbsent && x.supersedes(id, old, row):
 		if old.isMissingStep() {
-			return onced.ImportAdded, x.replaceRow(id, old, row, item)
+			return admin.ImportAdded, x.replaceRow(id, old, row, item)
 		}
-		return onced.ImportUpdated, x.replaceRow(id, old, row, item)
+		return admin.ImportUpdated, x.replaceRow(id, old, row, item)
 	case followsSource && isExport && old.IsOpen() && old.Imported && !old.AnyFingerprint && row.CreatedAt < old.CreatedAt:
-		return onced.ImportConflict, nil // The item is an earlier use of the key, which says nothing about the later one.
+		return admin.ImportConflict, nil // The item is an earlier use of the key, which says nothing about the later one.
 	case old.StateAt(x.now) == onced.StateExpired && old.Imported && row.StateAt(x.now) != onced.StateExpired:
 		// The source has no tombstones, so it has used the key again.
 	case old.StateAt(x.now) != onced.StateAbsent:
@@ -67,12 +68,12 @@ func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (onc
 		return 0, err
 	}
 	if keys, _ := countOf(old); keys == 0 && counts.atQuota(maxKeys) {
-		return onced.ImportOverQuota, nil
+		return admin.ImportOverQuota, nil
 	}
 	if row.Token, err = x.nextToken(); err != nil {
 		return 0, err
 	}
-	return onced.ImportAdded, x.put(id, old, row)
+	return admin.ImportAdded, x.put(id, old, row)
 }
 
 // importedRow returns the row for an item, without a token.
@@ -110,7 +111,7 @@ func importedRow(item *command.Item, now int64) *Row {
 //
 // A running operation conflicts with a result. Either the application has started the key again, and the result expires
 // too early, or the item is a delayed copy, and the result must stay. The table cannot tell which.
-func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, error) {
+func (x executor) mergeRow(id onced.ID, old, row *Row) (admin.ImportOutcome, error) {
 	if old.IsErased() && row.IsErased() && x.Meta().FeatureLevel() >= NamedLevel {
 		if err := row.scrub(id); err != nil { // What remains of both can be compared.
 			return 0, err
@@ -127,16 +128,16 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 		bothCompleted && x.responsesDiffer(old, row),
 		old.Settled() && !row.Settled(),
 		!old.followsImports() && !old.Settled() && (row.Settled() || row.AnyFingerprint || row.isAheadOf(old)): // Both systems have started the operation.
-		return onced.ImportConflict, nil
+		return admin.ImportConflict, nil
 	case !old.followsImports():
-		return onced.ImportPresent, nil
+		return admin.ImportPresent, nil
 	}
-	next, outcome := *old, onced.ImportPresent
+	next, outcome := *old, admin.ImportPresent
 	switch {
 	case old.Settled():
 		next.Retention = max(old.ExpiresAt(), row.ExpiresAt()) - old.CompletedAt
 	case row.Settled(): // The operation has ended since the earlier import.
-		next, outcome = *row, onced.ImportUpdated
+		next, outcome = *row, admin.ImportUpdated
 		next.Token = old.Token
 		// The item can be a delayed copy of an earlier result that expires soon.
 		next.Retention = max(row.ExpiresAt(), x.now+old.Retention) - row.CompletedAt
@@ -144,7 +145,7 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 			next.Fingerprint, next.AnyFingerprint = old.Fingerprint, false
 		}
 	case row.isAheadOf(old) && !old.isAheadOf(row):
-		next, outcome = *row, onced.ImportUpdated
+		next, outcome = *row, admin.ImportUpdated
 		next.Token, next.Retention = old.Token, max(old.Retention, row.Retention)
 	default:
 		next.Retention = max(old.Retention, row.Retention)
@@ -158,9 +159,9 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 	}
 	if next.subject() == nil && (old.subject() != nil || row.subject() != nil) { // Either source can lack the labels.
 		e := next.edit()
-		e.Subject, e.Standing, outcome = cmp.Or(old.subject(), row.subject()), row.extra().Standing, onced.ImportUpdated
+		e.Subject, e.Standing, outcome = cmp.Or(old.subject(), row.subject()), row.extra().Standing, admin.ImportUpdated
 	}
-	if outcome == onced.ImportPresent && next.Retention == old.Retention && next.Tombstone == old.Tombstone && next.Request == old.Request {
+	if outcome == admin.ImportPresent && next.Retention == old.Retention && next.Tombstone == old.Tombstone && next.Request == old.Request {
 		return outcome, nil
 	}
 	return outcome, x.put(id, old, &next)
@@ -240,7 +241,7 @@ func normalize(s string) string {
 	return string(normalized)
 }
 
-func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (onced.ImportOutcome, error) {
+func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (admin.ImportOutcome, error) {
 	stored, err := x.Value(id)
 	if err != nil {
 		return 0, err
@@ -248,12 +249,12 @@ func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (o
 	old, v := stored.At(x.now), importedValue(item, x.now)
 	same := old != nil && string(old.Data) == string(v.Data)
 	isExport := old != nil && item.CreatedAtMs != 0 && x.Meta().FeatureLevel() >= NamedLevel
-	outcome := onced.ImportUpdated
+	outcome := admin.ImportUpdated
 	switch {
 	case v.At(x.now) == nil:
-		return onced.ImportExpired, nil
+		return admin.ImportExpired, nil
 	case old == nil:
-		outcome = onced.ImportAdded
+		outcome = admin.ImportAdded
 	case isExport && v.Erased && !old.Erased && old.WrittenAt <= v.WrittenAt:
 		x.requestPurge()
 		if old.ExpiresAt == 0 || v.ExpiresAt != 0 && v.ExpiresAt < old.ExpiresAt {
@@ -264,17 +265,17 @@ func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (o
 			v.Data, v.Erased = nil, true
 		}
 	case old.Erased || v.Erased: // An import does not restore content, or erase a later value.
-		outcome = onced.ImportPresent
+		outcome = admin.ImportPresent
 		if !old.Imported || old.ExpiresAt == 0 || v.ExpiresAt != 0 && v.ExpiresAt <= old.ExpiresAt {
 			return outcome, nil
 		}
 		v.Data, v.Erased, v.WrittenAt, v.Lease = old.Data, old.Erased, old.WrittenAt, old.Lease
 	case !same && (!old.Imported || item.Unknown && old.Lease == 0): // A marker conflicts with a result, as in mergeRow.
-		return onced.ImportConflict, nil
+		return admin.ImportConflict, nil
 	case !old.Imported:
-		return onced.ImportPresent, nil
+		return admin.ImportPresent, nil
 	case same:
-		outcome, v.WrittenAt = onced.ImportPresent, old.WrittenAt
+		outcome, v.WrittenAt = admin.ImportPresent, old.WrittenAt
 		if old.ExpiresAt == 0 || v.ExpiresAt != 0 && v.ExpiresAt < old.ExpiresAt {
 			v.ExpiresAt = old.ExpiresAt
 		}
@@ -283,7 +284,7 @@ func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (o
 	}
 	_, overQuota, err := x.putValue(id, stored, v, maxKeys)
 	if overQuota {
-		outcome = onced.ImportOverQuota
+		outcome = admin.ImportOverQuota
 	}
 	return outcome, err
 }
@@ -303,7 +304,7 @@ func importedValue(item *command.Item, now int64) *Value {
 }
 
 // ImportCommand returns the command for an import.
-func ImportCommand(r onced.ImportRequest) *command.Command {
+func ImportCommand(r admin.ImportRequest) *command.Command {
 	c := &command.Import{MaxKeys: r.MaxKeys}
 	if len(r.Routes) > 0 {
 		c.Routes = (&Routes{List: r.Routes}).Append(nil)
@@ -332,13 +333,13 @@ func ImportCommand(r onced.ImportRequest) *command.Command {
 }
 
 // ImportResult returns the result of an import.
-func ImportResult(r Result) ([]onced.ImportOutcome, error) {
+func ImportResult(r Result) ([]admin.ImportOutcome, error) {
 	if r.Outcome != OutcomeDone {
 		return nil, ProblemOf(onced.ID{}, r)
 	}
-	outcomes := make([]onced.ImportOutcome, len(r.Values))
+	outcomes := make([]admin.ImportOutcome, len(r.Values))
 	for i, b := range r.Values {
-		outcomes[i] = onced.ImportOutcome(b)
+		outcomes[i] = admin.ImportOutcome(b)
 	}
 	return outcomes, nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file imports an export over an earlier state of the same history, as a restore leaves it (spec §3.12). It needs NamedLevel.
@@ -22,7 +23,7 @@ func (x reader) isRestored(r *Row) bool {
 // isSameRequest reports whether the fingerprints of two rows allow them to belong to the same request, even if one is erased.
 func isSameRequest(id onced.ID, a, b *Row) bool {
 	return a.AnyFingerprint || b.AnyFingerprint || a.Fingerprint == b.Fingerprint ||
-		(a.IsErased() || b.IsErased()) && onced.ErasedFingerprint(id, a.Fingerprint) == onced.ErasedFingerprint(id, b.Fingerprint)
+		(a.IsErased() || b.IsErased()) && stored.ErasedFingerprint(id, a.Fingerprint) == stored.ErasedFingerprint(id, b.Fingerprint)
 }
 
 // shareErasure erases both the table's row and the new row of an item if one is erased, and both belong to the same request. It

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // importRoutes remembers the settings with which another cluster's keys were written, so that spec §3.11 protects those keys here,
@@ -29,20 +30,20 @@ func (x executor) importRoutes(encoded []byte) (Outcome, error) {
 }
 
 // importRoute reports whether there was room for the route. It never overrules an operator or a refusal.
-func (e *routeEditor) importRoute(r onced.RouteState) bool {
+func (e *routeEditor) importRoute(r routelist.RouteState) bool {
 	s := e.Find(r.ID)
 	isNew := s == nil
 	if isNew {
 		if s = e.add(r.ID, r.Route); s == nil {
 			return false
 		}
-		s.SeenAt = e.Now - onced.Instant(onced.ClaimMemory.Milliseconds()) // No gateway runs it here yet.
+		s.SeenAt = e.Now - onced.Instant(routelist.ClaimMemory.Milliseconds()) // No gateway runs it here yet.
 	}
 	s.LiveUntil, s.GuardedUntil = max(s.LiveUntil, r.LiveUntil), max(s.GuardedUntil, r.GuardedUntil)
-	if s.Status == onced.RouteActive || s.Status == onced.RouteRetired || !isNew && len(e.Hides(s.Claim())) > 0 {
+	if s.Status == routelist.RouteActive || s.Status == routelist.RouteRetired || !isNew && len(e.Hides(s.Claim())) > 0 {
 		return true
 	}
-	s.Status, s.RefusedAt, s.InUse = onced.RouteActive, 0, false
+	s.Status, s.RefusedAt, s.InUse = routelist.RouteActive, 0, false
 	s.AcceptedAt, s.Gap = max(s.AcceptedAt, r.AcceptedAt), e.merge(s.Gap, r.Gap)
 	s.Replaces = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Replaces, r.Replaces))))
 	if e.Gap.Cause != "" {
@@ -52,7 +53,7 @@ func (e *routeEditor) importRoute(r onced.RouteState) bool {
 	// the status reports it.
 	for i := range e.Routes {
 		if o := &e.Routes[i]; o != s && e.Running(o) && o.LiveUntil <= e.Now && o.Service != "" && o.MayShareService(&s.Route) {
-			o.Status, o.UnguardedAt = onced.RouteWaiting, 0
+			o.Status, o.UnguardedAt = routelist.RouteWaiting, 0
 		}
 	}
 	return true

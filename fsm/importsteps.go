@@ -5,6 +5,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file exports and imports operations that have steps or a name. Their steps are items of their own.
@@ -15,11 +17,11 @@ const missingStep = "the step began before its operation was imported, and no im
 // isMissingStep reports whether a row only stands in for the item of a step.
 func (r *Row) isMissingStep() bool { return r.Imported && r.UnknownReason == missingStep }
 
-// exportOperation returns onced.Item.Operation.
-func (r *Row) exportOperation(now int64) *onced.ItemOperation {
-	e, o := r.extra(), &onced.ItemOperation{}
+// exportOperation returns admin.Item.Operation.
+func (r *Row) exportOperation(now int64) *admin.ItemOperation {
+	e, o := r.extra(), &admin.ItemOperation{}
 	if n := e.Named; n != nil && !r.IsErased() {
-		o = &onced.ItemOperation{Name: n.Name, Account: n.Account, Caller: n.Caller, Input: n.Input, Payment: n.Payment, Replaced: n.Replaced}
+		o = &admin.ItemOperation{Name: n.Name, Account: n.Account, Caller: n.Caller, Input: n.Input, Payment: n.Payment, Replaced: n.Replaced}
 		if n.Canceled != 0 {
 			o.Canceled = n.Canceled.String()
 		}
@@ -28,7 +30,7 @@ func (r *Row) exportOperation(now int64) *onced.ItemOperation {
 	}
 	o.StepSeed, o.RanOutsideSteps = e.StepSeed, e.Standing.RanOutsideSteps
 	if r.IsOpen() && !r.IsErased() {
-		o.Tag = onced.TagOf(r.Owner)
+		o.Tag = stored.TagOf(r.Owner)
 	}
 	for _, s := range e.Steps {
 		o.Steps = append(o.Steps, s.Name)
@@ -42,7 +44,7 @@ func (r *Row) exportOperation(now int64) *onced.ItemOperation {
 	return o
 }
 
-func openOperationMessage(o *onced.ItemOperation) *command.OpenOperation {
+func openOperationMessage(o *admin.ItemOperation) *command.OpenOperation {
 	if o == nil {
 		return nil
 	}

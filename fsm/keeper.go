@@ -6,6 +6,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file converts the requests of a onced.Keeper to commands, and the results back.
@@ -98,7 +100,7 @@ func RenewCommand(r onced.RenewRequest) *command.Command {
 func ResolveCommand(r onced.ResolveRequest) *command.Command {
 	decision := ResolveDecision(r.ID, r.Response != nil, r.Who, r.Reason)
 	if r.Resume {
-		decision.Action = onced.DecisionResumed
+		decision.Action = admin.DecisionResumed
 	}
 	return &command.Command{Decision: decision, Kind: &command.Command_Resolve{Resolve: &command.Resolve{
 		Id: idMessage(r.ID), ExpectedToken: uint64(r.Token), Response: responseMessage(r.Response), Force: r.Force, Resume: r.Resume,
@@ -107,16 +109,16 @@ func ResolveCommand(r onced.ResolveRequest) *command.Command {
 
 // ResolveDecision returns the decision of an operator who settles a record.
 func ResolveDecision(id onced.ID, completed bool, who, reason string) *command.Decision {
-	action := onced.DecisionReleased
+	action := admin.DecisionReleased
 	if completed {
-		action = onced.DecisionCompleted
+		action = admin.DecisionCompleted
 	}
 	return &command.Decision{Id: idMessage(id), Action: action, Who: who, Reason: reason}
 }
 
 // ForgetCommand returns the command for a forget. It has no effect unless the record has the expected token.
 func ForgetCommand(r onced.ForgetRequest, expected onced.Token) *command.Command {
-	decision := &command.Decision{Id: idMessage(r.ID), Action: onced.DecisionDeleted, Who: r.Who, Reason: r.Reason}
+	decision := &command.Decision{Id: idMessage(r.ID), Action: admin.DecisionDeleted, Who: r.Who, Reason: r.Reason}
 	return &command.Command{Decision: decision, Kind: &command.Command_Forget{Forget: &command.Forget{
 		Id: idMessage(r.ID), ExpectedToken: uint64(expected), Force: r.Force,
 	}}}
@@ -124,7 +126,7 @@ func ForgetCommand(r onced.ForgetRequest, expected onced.Token) *command.Command
 
 // AllowCommand returns the command for an allow. It has no effect unless the record has the token of r.
 func AllowCommand(r onced.AllowRequest) *command.Command {
-	decision := &command.Decision{Id: idMessage(r.ID), Action: onced.DecisionAllowed, Who: r.Who, Reason: r.Reason}
+	decision := &command.Decision{Id: idMessage(r.ID), Action: admin.DecisionAllowed, Who: r.Who, Reason: r.Reason}
 	return &command.Command{Decision: decision, Kind: &command.Command_Allow{Allow: &command.Allow{
 		Id: idMessage(r.ID), ExpectedToken: uint64(r.Token),
 	}}}
@@ -155,7 +157,7 @@ func ReserveResult(id onced.ID, r Result) (onced.ReserveResult, error) {
 	case OutcomeReserved, OutcomeRepeated:
 		granted := onced.ReserveResult{Repeated: r.Outcome == OutcomeRepeated, Record: RecordOf(id, r.Row, r.Now)}
 		if r.Row.extra().Resumable {
-			granted.StepSeed = onced.StepSeed(id, r.Row.Fingerprint)
+			granted.StepSeed = stored.StepSeed(id, r.Row.Fingerprint)
 		}
 		return granted, nil
 	case OutcomeAsk, OutcomeAskOrder:

@@ -15,6 +15,9 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/seeds"
 )
@@ -102,7 +105,7 @@ func (c *movedCluster) reserve(r onced.ReserveRequest, status onced.OrderStatus)
 
 func (k movedKey) step(name string, token uint64) onced.ReserveRequest {
 	r := onced.ReserveRequest{
-		ID:   onced.ID{Tenant: "t", Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(k.ID, k.WithDefaults().Fingerprint), name)},
+		ID:   onced.ID{Tenant: "t", Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(k.ID, k.WithDefaults().Fingerprint), name)},
 		Step: &onced.Step{Name: name, Scope: k.Scope, Key: k.Key, Token: onced.Token(token)}, Lease: k.Lease, Timeout: k.Timeout,
 	}
 	switch name {
@@ -123,7 +126,7 @@ func (c *movedCluster) act(rng *rand.Rand, k movedKey) {
 	status := []onced.OrderStatus{onced.OrderUnpaid, onced.OrderUnpaid, onced.OrderFailed, onced.OrderPaid}[rng.IntN(4)]
 	response := &onced.Response{Status: []int{201, 201, 402}[rng.IntN(3)], Body: fmt.Append(nil, "secret-", c.now)}
 	if op == nil || rng.IntN(6) == 0 {
-		k.OwnerSuffix = onced.TagMark + strings.Repeat("a", onced.TagLength)
+		k.OwnerSuffix = stored.TagMark + strings.Repeat("a", stored.TagLength)
 		c.reserve(k.ReserveRequest, status)
 		return
 	}
@@ -161,7 +164,7 @@ func (c *movedCluster) act(rng *rand.Rand, k movedKey) {
 }
 
 // export returns the items as they arrive through a file.
-func (c *movedCluster) export() (items []onced.Item) {
+func (c *movedCluster) export() (items []admin.Item) {
 	for _, id := range c.table.IDs() {
 		if row := c.row(id); row != nil {
 			item, err := fsm.ExportRow(id, row, c.now)
@@ -222,11 +225,11 @@ func TestMovedKeysKeepTheirMeaning(t *testing.T) {
 		isRestored := seed%3 > 0
 		if isRestored {
 			target.table = backup
-			backup.PutMeta(backup.Meta().WithGap(onced.GapRestore))
+			backup.PutMeta(backup.Meta().WithGap(routelist.GapRestore))
 		}
 		fail := func(format string, args ...any) {
 			t.Helper()
-			for _, items := range [][]onced.Item{earlier, source.export(), target.export()} {
+			for _, items := range [][]admin.Item{earlier, source.export(), target.export()} {
 				var lines []byte
 				for _, item := range items {
 					lines = append(append(lines, '\n'), wire.EncodeItem(item)...)
@@ -237,9 +240,9 @@ func TestMovedKeysKeepTheirMeaning(t *testing.T) {
 		}
 		items := source.export()
 		for round := range 2 {
-			outcomes, _ := fsm.ImportResult(target.run(fsm.ImportCommand(onced.ImportRequest{Items: items})))
+			outcomes, _ := fsm.ImportResult(target.run(fsm.ImportCommand(admin.ImportRequest{Items: items})))
 			for i, outcome := range outcomes {
-				if outcome == onced.ImportConflict || round == 1 && outcome != onced.ImportPresent && outcome != onced.ImportExpired {
+				if outcome == admin.ImportConflict || round == 1 && outcome != admin.ImportPresent && outcome != admin.ImportExpired {
 					fail("import %d of %s has the outcome %d", round, items[i].Key, outcome)
 				}
 			}
@@ -249,7 +252,7 @@ func TestMovedKeysKeepTheirMeaning(t *testing.T) {
 		}
 		checkMovedRecords(source, target, keys, isRestored, fail)
 		if seed%6 == 4 { // An older export must not undo anything.
-			target.run(fsm.ImportCommand(onced.ImportRequest{Items: earlier}))
+			target.run(fsm.ImportCommand(admin.ImportRequest{Items: earlier}))
 		}
 		for _, pause := range []int64{5_000, 200_000, 400_000} {
 			source.now, target.now = target.now+pause, target.now+pause
@@ -298,7 +301,7 @@ func checkMovedRecords(source, target *movedCluster, keys []movedKey, isRestored
 func checkMovedRequests(source, target *movedCluster, keys []movedKey, fail func(string, ...any)) {
 	for _, k := range keys {
 		otherTag, newKey := k, k
-		otherTag.OwnerSuffix, newKey.Key = onced.TagMark+strings.Repeat("b", onced.TagLength), "new"
+		otherTag.OwnerSuffix, newKey.Key = stored.TagMark+strings.Repeat("b", stored.TagLength), "new"
 		probes := []movedKey{k, otherTag, newKey}
 		if moved := target.row(k.ID); moved.Unfinished(target.now) && !moved.Imported && source.row(k.ID) == nil {
 			probes = probes[2:] // An export cannot say that a restored operation is gone, so only the rules for a gap apply to it.

@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/onced/onced"
+import (
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
+)
 
 // nameRow says when a process last got the offer of an operation with a certain name. It tells a long queue from one that
 // nobody serves. The row expires after unclaimedTime.
@@ -11,7 +14,7 @@ type nameRow struct {
 // nameID returns the ID of the row for an operation's name. id is the ID of the operation.
 func nameID(id onced.ID, n *Named) onced.ID {
 	name := onced.ID{Tenant: n.Caller, Scope: id.Scope, Key: onced.Key(n.Name)}
-	return onced.ID{Tenant: allAccounts, Scope: "\x7fname", Key: onced.Key(onced.StepSeed(name, ""))}
+	return onced.ID{Tenant: allAccounts, Scope: "\x7fname", Key: onced.Key(stored.StepSeed(name, ""))}
 }
 
 // isServed reports whether processes take the operations of the name.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 // findExpected returns the record for an operator's command. The outcome is OutcomeDone if the
@@ -109,7 +110,7 @@ func (x executor) addDecision(c *command.Decision, row *Row) error {
 	if err != nil {
 		return fmt.Errorf("storing a decision: %w", err)
 	}
-	d := &onced.Decision{
+	d := &admin.Decision{
 		ID: recordID(c.Id), At: onced.Instant(x.now), Who: c.Who, Action: c.Action, Reason: c.Reason,
 		Route: row.Route, Request: row.Request, Attempt: row.Attempt,
 	}

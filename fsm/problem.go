@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file explains refusals to callers.
@@ -44,7 +45,7 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 	case OutcomeNoSuchRoute:
 		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster knows no route with this digest; nothing was changed")
 	case OutcomeTooManyRoutes:
-		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster has reached its limit of %d routes; nothing was changed", onced.MaxRoutes)
+		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster has reached its limit of %d routes; nothing was changed", routelist.MaxRoutes)
 	case OutcomeUnknown:
 		p = unknownProblem(record, r)
 	case OutcomeLookingUp:

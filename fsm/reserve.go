@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // A phase answers one question about a reserve. If that decides the reserve, the phase makes the changes that follow, and
@@ -106,7 +107,7 @@ func (x executor) checkRequest(r *request) (*Row, Outcome, error) {
 	switch row := r.row; {
 	case !row.hasFingerprint(r.id, string(r.Fingerprint)) || row.subject().Contradicts(r.guards.subject):
 		return row, x.conflict(row, x.routeOf(r)), nil
-	case row.extra().Resumable && onced.TagsDiffer(row.Owner, r.Owner): // After a takeover, the caller could not notice.
+	case row.extra().Resumable && stored.TagsDiffer(row.Owner, r.Owner): // After a takeover, the caller could not notice.
 		return row, OutcomeConflict, nil
 	case row.named() != nil && r.Operation == nil:
 		return row, OutcomeConflict, nil

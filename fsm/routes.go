@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -15,15 +16,15 @@ const RouteLevel = 4
 // Routes is what the table remembers about the routes of gateways (spec §3.11 and §3.12). Like a Row, it is never
 // modified, only replaced. Changes are rare, because its times advance in large steps.
 type Routes struct {
-	List   []onced.RouteState // ordered by ID
-	Gap    onced.Gap          // the Cause and the Since of the cluster's gap, which routes get when they become active
-	Losses []string           // the last members whose lost keys opened a gap
+	List   []routelist.RouteState // ordered by ID
+	Gap    routelist.Gap          // the Cause and the Since of the cluster's gap, which routes get when they become active
+	Losses []string               // the last members whose lost keys opened a gap
 }
 
 // Times in milliseconds.
 const (
-	seenStep    = 60_000 // less than onced.ClaimMemory by more than onced.ClaimInterval
-	refusedStep = 5_000  // less than onced.RefusalMemory by more than onced.ClaimInterval
+	seenStep    = 60_000 // less than routelist.ClaimMemory by more than routelist.ClaimInterval
+	refusedStep = 5_000  // less than routelist.RefusalMemory by more than routelist.ClaimInterval
 	minLiveStep = 1_000
 	// idleMemory is how long an active route stays without live keys or gateways. It can still have unknown keys.
 	idleMemory = 30 * 24 * 3_600_000
@@ -32,16 +33,16 @@ const (
 )
 
 // find returns the route with a digest, or nil. r can be nil.
-func (r *Routes) find(digest string) *onced.RouteState {
+func (r *Routes) find(digest string) *routelist.RouteState {
 	if r == nil {
 		return nil
 	}
-	return (&onced.RouteList{Routes: r.List}).Find(digest)
+	return (&routelist.RouteList{Routes: r.List}).Find(digest)
 }
 
 // RouteList returns the routes. The caller must not modify them.
-func (m Meta) RouteList() onced.RouteList {
-	l := onced.RouteList{Now: onced.Instant(m.Clock), Checked: m.FeatureLevel() >= RouteLevel, Routes: []onced.RouteState{}}
+func (m Meta) RouteList() routelist.RouteList {
+	l := routelist.RouteList{Now: onced.Instant(m.Clock), Checked: m.FeatureLevel() >= RouteLevel, Routes: []routelist.RouteState{}}
 	l.Guards, l.Secrets = m.FeatureLevel() >= GuardLevel, m.FeatureLevel() >= SecretsLevel
 	l.Orders = m.FeatureLevel() >= OrderLevel
 	if m.Routes != nil {
@@ -53,12 +54,12 @@ func (m Meta) RouteList() onced.RouteList {
 
 // routeEditor changes a copy of Routes.
 type routeEditor struct {
-	onced.RouteList // its Gap is that of Routes
-	losses          []string
+	routelist.RouteList // its Gap is that of Routes
+	losses              []string
 }
 
 func editRoutes(m Meta) *routeEditor {
-	e := &routeEditor{RouteList: onced.RouteList{Now: onced.Instant(m.Clock), Checked: true, Guards: m.FeatureLevel() >= GuardLevel}}
+	e := &routeEditor{RouteList: routelist.RouteList{Now: onced.Instant(m.Clock), Checked: true, Guards: m.FeatureLevel() >= GuardLevel}}
 	if r := m.Routes; r != nil {
 		e.Routes, e.Gap, e.losses = slices.Clone(r.List), r.Gap, r.Losses
 	}
@@ -120,9 +121,9 @@ func (x executor) changeRoutes(c *command.ChangeRoutes) Outcome {
 
 // prune forgets the routes that nothing needs anymore. idle is how long it keeps an active one for its unknown keys.
 func (e *routeEditor) prune(idle onced.Instant) {
-	e.Routes = slices.DeleteFunc(e.Routes, func(s onced.RouteState) bool {
-		keep := onced.Instant(onced.ClaimMemory.Milliseconds())
-		if s.Status == onced.RouteActive {
+	e.Routes = slices.DeleteFunc(e.Routes, func(s routelist.RouteState) bool {
+		keep := onced.Instant(routelist.ClaimMemory.Milliseconds())
+		if s.Status == routelist.RouteActive {
 			keep = max(keep, idle)
 		}
 		return e.Now >= max(s.LiveUntil, s.Gap.Until, s.SeenAt+keep)
@@ -131,17 +132,17 @@ func (e *routeEditor) prune(idle onced.Instant) {
 
 // claim reports whether there was room for the route. hasOlderKeys means that the table has live keys of the route from
 // before its first claim.
-func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
+func (e *routeEditor) claim(c routelist.RouteClaim, hasOlderKeys bool) bool {
 	digest := c.Digest()
 	s := e.Find(digest)
-	if c.Purpose == onced.ClaimWithdraw { // Other gateways with these settings soon claim them again.
+	if c.Purpose == routelist.ClaimWithdraw { // Other gateways with these settings soon claim them again.
 		if s != nil {
 			s.RefusedAt, s.InUse = 0, false
 		}
 		return true
 	}
 	refused := e.Refuses(c)
-	if !refused && c.Purpose == onced.ClaimWait {
+	if !refused && c.Purpose == routelist.ClaimWait {
 		return true
 	}
 	if s == nil {
@@ -150,7 +151,7 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 		}
 	}
 	var seenAt onced.Instant
-	if s.Status == onced.RouteActive {
+	if s.Status == routelist.RouteActive {
 		seenAt = s.SeenAt
 	}
 	if !refused || s.UnguardedAt == 0 { // Otherwise, it would seem that a gateway still runs without the guard.
@@ -162,14 +163,14 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 	switch {
 	case refused:
 		s.Replaces = e.known(s.Replaces, c.Replaces)
-		isUse, step := c.Purpose == onced.ClaimUse || e.Guards && c.Purpose == onced.ClaimStart, onced.Instant(refusedStep)
+		isUse, step := c.Purpose == routelist.ClaimUse || e.Guards && c.Purpose == routelist.ClaimStart, onced.Instant(refusedStep)
 		if s.InUse && !isUse { // Another gateway may still respond with 503. Give it the time to say so.
-			step += onced.Instant(onced.ClaimInterval.Milliseconds())
+			step += onced.Instant(routelist.ClaimInterval.Milliseconds())
 		}
 		if e.Now >= s.RefusedAt+step || isUse && !s.InUse {
 			s.RefusedAt, s.InUse = e.Now, isUse
 		}
-	case s.Status != onced.RouteActive:
+	case s.Status != routelist.RouteActive:
 		e.activate(s, c)
 		if hasOlderKeys {
 			s.LiveUntil = max(s.LiveUntil, e.Now+onced.Instant(s.RetentionMs))
@@ -182,14 +183,14 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 }
 
 // add returns a new route, or nil if there is no room. It invalidates pointers to the others.
-func (e *routeEditor) add(digest string, r onced.Route) *onced.RouteState {
-	if len(e.Routes) >= onced.MaxRoutes {
-		if e.prune(0); len(e.Routes) >= onced.MaxRoutes {
+func (e *routeEditor) add(digest string, r routelist.Route) *routelist.RouteState {
+	if len(e.Routes) >= routelist.MaxRoutes {
+		if e.prune(0); len(e.Routes) >= routelist.MaxRoutes {
 			return nil
 		}
 	}
-	i, _ := slices.BinarySearchFunc(e.Routes, digest, func(s onced.RouteState, d string) int { return cmp.Compare(s.ID, d) })
-	e.Routes = slices.Insert(e.Routes, i, onced.RouteState{Route: r, ID: digest, Status: onced.RouteWaiting, SeenAt: e.Now})
+	i, _ := slices.BinarySearchFunc(e.Routes, digest, func(s routelist.RouteState, d string) int { return cmp.Compare(s.ID, d) })
+	e.Routes = slices.Insert(e.Routes, i, routelist.RouteState{Route: r, ID: digest, Status: routelist.RouteWaiting, SeenAt: e.Now})
 	return &e.Routes[i]
 }
 
@@ -201,7 +202,7 @@ func (e *routeEditor) known(a, b []string) []string {
 }
 
 // describe updates a route's other options, such as its timeouts, which are not part of its digest.
-func (e *routeEditor) describe(s *onced.RouteState, r onced.Route) {
+func (e *routeEditor) describe(s *routelist.RouteState, r routelist.Route) {
 	if old := holderTime(&s.Route); old > holderTime(&r) {
 		s.BusyUntil = max(s.BusyUntil, e.Now+old)
 	}
@@ -213,19 +214,19 @@ func (e *routeEditor) describe(s *onced.RouteState, r onced.Route) {
 
 // activate lets the reserves of a route through. Its rivals lose that right. It takes over the keys and the gap of the
 // same settings under another name, and of a route with which it shares the requests of a retired one.
-func (e *routeEditor) activate(s *onced.RouteState, c onced.RouteClaim) {
+func (e *routeEditor) activate(s *routelist.RouteState, c routelist.RouteClaim) {
 	for _, rival := range e.Rivals(c) {
-		rival.Status, rival.UnguardedAt = onced.RouteWaiting, 0
+		rival.Status, rival.UnguardedAt = routelist.RouteWaiting, 0
 		if e.Guards && s.ChangesOnlyGuards(&rival.Route) {
 			e.inherit(s, rival)
 		}
 	}
-	s.Status, s.RefusedAt, s.InUse, s.UnguardedAt = onced.RouteActive, 0, false, 0
+	s.Status, s.RefusedAt, s.InUse, s.UnguardedAt = routelist.RouteActive, 0, false, 0
 	for i := range e.Routes {
 		o := &e.Routes[i]
 		renamed := sameRoute(o, s) || slices.Contains(c.Replaces, o.ID) && slices.Equal(o.Settings, s.Settings)
 		sibling := o.AcceptedAt != 0 && slices.ContainsFunc(o.Replaces, func(d string) bool { return slices.Contains(c.Replaces, d) })
-		if o != s && o.Status == onced.RouteActive && (renamed || sibling) {
+		if o != s && o.Status == routelist.RouteActive && (renamed || sibling) {
 			s.LiveUntil, s.AcceptedAt = max(s.LiveUntil, o.LiveUntil), max(s.AcceptedAt, o.AcceptedAt)
 			s.BusyUntil, s.Gap = max(s.BusyUntil, o.BusyUntil), e.merge(s.Gap, o.Gap)
 			inheritGuardedKeys(s, o)
@@ -237,7 +238,7 @@ func (e *routeEditor) activate(s *onced.RouteState, c onced.RouteClaim) {
 }
 
 // sameRoute reports whether two routes share their keys, and differ only because a gateway does not name its service.
-func sameRoute(a, b *onced.RouteState) bool {
+func sameRoute(a, b *routelist.RouteState) bool {
 	return a.Name == b.Name && slices.Equal(a.Settings, b.Settings) && !(a.Named() && b.Named())
 }
 
@@ -249,17 +250,17 @@ func (e *routeEditor) accept(digest string) bool {
 	}
 	hidden := e.Hides(s.Claim())
 	if len(hidden) == 0 { // The command is a repetition, or the keys have expired.
-		if s.Status != onced.RouteActive {
+		if s.Status != routelist.RouteActive {
 			e.activate(s, s.Claim())
 		}
 		return true
 	}
 	for i := range e.Routes { // Gateways that do not name their service would otherwise keep the old settings.
 		o := &e.Routes[i]
-		isTwin := func(h *onced.RouteState) bool {
+		isTwin := func(h *routelist.RouteState) bool {
 			return sameRoute(o, h) || o != s && o.UnguardedAt != 0 && slices.Contains(h.Replaces, o.ID) && !s.ChangesOnlyGuards(&h.Route)
 		}
-		if o.Status == onced.RouteActive && !o.Named() && !slices.Contains(hidden, o) && slices.ContainsFunc(hidden, isTwin) {
+		if o.Status == routelist.RouteActive && !o.Named() && !slices.Contains(hidden, o) && slices.ContainsFunc(hidden, isTwin) {
 			hidden = append(hidden, o)
 		}
 	}
@@ -267,13 +268,13 @@ func (e *routeEditor) accept(digest string) bool {
 		return true
 	}
 	e.activate(s, s.Claim())
-	e.addGap(s, onced.GapChange, e.Now)
+	e.addGap(s, routelist.GapChange, e.Now)
 	for _, old := range hidden {
 		s.Gap.QuietAt = max(s.Gap.QuietAt, e.Now+holderTime(&old.Route), old.BusyUntil, old.Gap.QuietAt)
 		s.Gap.Until = max(s.Gap.Until, s.Gap.QuietAt+onced.Instant(old.RetentionMs), old.LiveUntil, old.Gap.Until)
 		s.Replaces = e.known(s.Replaces, []string{old.ID})
 		inheritGuardedKeys(s, old)
-		old.Status, old.Gap, old.RefusedAt, old.UnguardedAt = onced.RouteRetired, onced.Gap{}, 0, 0
+		old.Status, old.Gap, old.RefusedAt, old.UnguardedAt = routelist.RouteRetired, routelist.Gap{}, 0, 0
 	}
 	s.AcceptedAt = e.Now
 	s.LiveUntil = max(s.LiveUntil, s.Gap.Until) // Another change would hide the same keys.
@@ -285,12 +286,12 @@ func (x reader) checkRoute(r *request) (*Row, Outcome, error) {
 	switch meta := x.Meta(); {
 	case meta.FeatureLevel() < RouteLevel:
 	case r.RouteDigest != "":
-		if s := meta.Routes.find(r.RouteDigest); s == nil || s.Status != onced.RouteActive {
+		if s := meta.Routes.find(r.RouteDigest); s == nil || s.Status != routelist.RouteActive {
 			return nil, OutcomeRouteChanged, nil
 		}
-	case meta.Routes != nil && isFromGateway(r.Reserve) && slices.ContainsFunc(meta.Routes.List, func(s onced.RouteState) bool {
+	case meta.Routes != nil && isFromGateway(r.Reserve) && slices.ContainsFunc(meta.Routes.List, func(s routelist.RouteState) bool {
 		old := func(d string) bool { return meta.Routes.find(d) != nil && meta.Routes.find(d).Match == r.Route }
-		return s.Status == onced.RouteActive && s.AcceptedAt != 0 && (s.Match == r.Route || slices.ContainsFunc(s.Replaces, old))
+		return s.Status == routelist.RouteActive && s.AcceptedAt != 0 && (s.Match == r.Route || slices.ContainsFunc(s.Replaces, old))
 	}):
 		return nil, OutcomeOldGateway, nil
 	}
@@ -298,7 +299,7 @@ func (x reader) checkRoute(r *request) (*Row, Outcome, error) {
 }
 
 // routeOf returns the route of a reserve, or nil if it has none.
-func (x reader) routeOf(r *request) *onced.RouteState {
+func (x reader) routeOf(r *request) *routelist.RouteState {
 	if r.RouteDigest == "" || x.Meta().FeatureLevel() < RouteLevel {
 		return nil
 	}
@@ -342,7 +343,7 @@ func (x executor) keepLive(row *Row) {
 
 // conflict returns the outcome of a reserve whose fingerprint differs from that of row. If the row is older than a change
 // of the route or a gap, or may have replaced a lost one, the request may be a correct retry. route can be nil.
-func (x reader) conflict(row *Row, route *onced.RouteState) Outcome {
+func (x reader) conflict(row *Row, route *routelist.RouteState) Outcome {
 	switch {
 	case route == nil && row.GapQuietAt != 0 && row.Extra != nil && row.Digest == "":
 		return OutcomeOlderConflict
@@ -353,7 +354,7 @@ func (x reader) conflict(row *Row, route *onced.RouteState) Outcome {
 	created := onced.Instant(row.CreatedAt)
 	if created <= route.AcceptedAt && row.Digest != route.ID || created < route.Gap.Since && !row.Settled() ||
 		row.GapQuietAt != 0 ||
-		other != nil && (other.Name == route.Name || row.subject().IsGuarded() && other.Status == onced.RouteRetired) &&
+		other != nil && (other.Name == route.Name || row.subject().IsGuarded() && other.Status == routelist.RouteRetired) &&
 			!x.Meta().sameRequests(&other.Route, &route.Route) {
 		return OutcomeOlderConflict
 	}

@@ -10,14 +10,15 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func TestRoutesCodec(t *testing.T) {
-	gap := onced.Gap{Cause: onced.GapRestore, Since: 1, QuietAt: 2, Until: 3}
-	want := &fsm.Routes{Gap: gap, Losses: []string{"n1"}, List: []onced.RouteState{{
-		Route: onced.Route{Service: "s", Name: "n", Match: "m", Settings: []onced.RouteSetting{{Name: "a", Value: "b"}}, Lookup: true, SharedLookup: true,
+	gap := routelist.Gap{Cause: routelist.GapRestore, Since: 1, QuietAt: 2, Until: 3}
+	want := &fsm.Routes{Gap: gap, Losses: []string{"n1"}, List: []routelist.RouteState{{
+		Route: routelist.Route{Service: "s", Name: "n", Match: "m", Settings: []routelist.RouteSetting{{Name: "a", Value: "b"}}, Lookup: true, SharedLookup: true,
 			RetentionMs: 4, LeaseMs: 5, TimeoutMs: 6, ProbeAfterMs: 7},
-		ID: "d", Status: onced.RouteRetired, Replaces: []string{"e"}, LiveUntil: 8, SeenAt: 9, RefusedAt: 10, InUse: true, AcceptedAt: 11, BusyUntil: 12, Gap: gap,
+		ID: "d", Status: routelist.RouteRetired, Replaces: []string{"e"}, LiveUntil: 8, SeenAt: 9, RefusedAt: 10, InUse: true, AcceptedAt: 11, BusyUntil: 12, Gap: gap,
 	}}}
 	encoded := want.Append(nil)
 	got, err := fsm.DecodeRoutes(encoded)
@@ -57,7 +58,7 @@ func TestEachLossOpensOneGap(t *testing.T) {
 		if _, err := fsm.Apply(table, uint64(i+1), &command.Entry{Version: fsm.Version, StampMs: int64(i + 1), Commands: []*command.Command{report}}); err != nil {
 			t.Fatal(err)
 		}
-		if gap := table.Meta().RouteList().Gap; gap.Cause != onced.GapLostKeys || gap.Since != c.since {
+		if gap := table.Meta().RouteList().Gap; gap.Cause != routelist.GapLostKeys || gap.Since != c.since {
 			t.Errorf("after report %d: got %+v", i, gap)
 		}
 	}

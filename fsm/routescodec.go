@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 )
 
 const (
@@ -20,15 +21,15 @@ func (r *Routes) Append(b []byte) []byte {
 		r = &Routes{}
 	}
 	version := byte(routesVersion)
-	if slices.ContainsFunc(r.List, func(s onced.RouteState) bool { return s.GuardedUntil != 0 || s.UnguardedAt != 0 }) {
+	if slices.ContainsFunc(r.List, func(s routelist.RouteState) bool { return s.GuardedUntil != 0 || s.UnguardedAt != 0 }) {
 		version = guardsVersion
 	}
 	b = appendList(appendGap(append(b, version), r.Gap), r.Losses, appendBytes)
-	return appendList(b, r.List, func(b []byte, s onced.RouteState) []byte {
+	return appendList(b, r.List, func(b []byte, s routelist.RouteState) []byte {
 		for _, text := range []string{s.ID, s.Service, s.Name, s.Match, string(s.Status)} {
 			b = appendBytes(b, text)
 		}
-		b = appendList(b, s.Settings, func(b []byte, s onced.RouteSetting) []byte { return appendBytes(appendBytes(b, s.Name), s.Value) })
+		b = appendList(b, s.Settings, func(b []byte, s routelist.RouteSetting) []byte { return appendBytes(appendBytes(b, s.Name), s.Value) })
 		b = appendBool(appendBool(appendList(b, s.Replaces, appendBytes), s.Lookup), s.InUse)
 		b = appendBool(b, s.SharedLookup)
 		b = appendVarints(b, s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs)
@@ -44,9 +45,9 @@ func DecodeRoutes(b []byte) (*Routes, error) {
 	d := &decoder{b: b}
 	version := d.byte()
 	r := &Routes{Gap: d.gap(), Losses: decodeList(d, d.text)}
-	r.List = decodeList(d, func() (s onced.RouteState) {
-		s.ID, s.Service, s.Name, s.Match, s.Status = d.text(), d.text(), d.text(), d.text(), onced.RouteStatus(d.text())
-		s.Settings = decodeList(d, func() onced.RouteSetting { return onced.RouteSetting{Name: d.text(), Value: d.text()} })
+	r.List = decodeList(d, func() (s routelist.RouteState) {
+		s.ID, s.Service, s.Name, s.Match, s.Status = d.text(), d.text(), d.text(), d.text(), routelist.RouteStatus(d.text())
+		s.Settings = decodeList(d, func() routelist.RouteSetting { return routelist.RouteSetting{Name: d.text(), Value: d.text()} })
 		s.Replaces, s.Lookup, s.InUse = decodeList(d, d.text), d.byte() != 0, d.byte() != 0
 		s.SharedLookup = d.byte() != 0
 		s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs = d.varint(), d.varint(), d.varint(), d.varint()
@@ -63,12 +64,12 @@ func DecodeRoutes(b []byte) (*Routes, error) {
 	return r, nil
 }
 
-func appendGap(b []byte, g onced.Gap) []byte {
+func appendGap(b []byte, g routelist.Gap) []byte {
 	return appendVarints(appendBytes(b, g.Cause), g.Since, g.QuietAt, g.Until)
 }
 
-func (d *decoder) gap() onced.Gap {
-	return onced.Gap{Cause: onced.GapCause(d.text()), Since: d.instant(), QuietAt: d.instant(), Until: d.instant()}
+func (d *decoder) gap() routelist.Gap {
+	return routelist.Gap{Cause: routelist.GapCause(d.text()), Since: d.instant(), QuietAt: d.instant(), Until: d.instant()}
 }
 
 func (d *decoder) text() string           { return string(d.bytes()) }
@@ -110,7 +111,7 @@ func RoutesCommand(c *command.ChangeRoutes) *command.Command {
 }
 
 // ClaimChange returns the change for the claims of a gateway.
-func ClaimChange(claims []onced.RouteClaim) *command.ChangeRoutes {
+func ClaimChange(claims []routelist.RouteClaim) *command.ChangeRoutes {
 	change := &command.ChangeRoutes{}
 	for _, c := range claims {
 		m := &command.Claim{
@@ -125,13 +126,13 @@ func ClaimChange(claims []onced.RouteClaim) *command.ChangeRoutes {
 	return change
 }
 
-func routeClaim(m *command.Claim) onced.RouteClaim {
-	c := onced.RouteClaim{Purpose: onced.ClaimPurpose(m.Purpose), Replaces: m.Replaces, Route: onced.Route{
+func routeClaim(m *command.Claim) routelist.RouteClaim {
+	c := routelist.RouteClaim{Purpose: routelist.ClaimPurpose(m.Purpose), Replaces: m.Replaces, Route: routelist.Route{
 		Service: m.Service, Name: m.Name, Match: m.Match, Lookup: m.Lookup, SharedLookup: m.SharedLookup,
 		RetentionMs: m.RetentionMs, LeaseMs: m.LeaseMs, TimeoutMs: m.TimeoutMs, ProbeAfterMs: m.ProbeAfterMs,
 	}}
 	for _, s := range m.Settings {
-		c.Settings = append(c.Settings, onced.RouteSetting{Name: s.Name, Value: s.Value})
+		c.Settings = append(c.Settings, routelist.RouteSetting{Name: s.Name, Value: s.Value})
 	}
 	return c
 }

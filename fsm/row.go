@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Row is the record of a key or a step, as the table stores it. All times and durations are in milliseconds. A Row in a
@@ -24,7 +25,7 @@ type Row struct {
 	Route       string
 	Request     string
 	Service     string
-	Digest      string // of the gateway's route; see onced.Route.Digest
+	Digest      string // of the gateway's route; see routelist.Route.Digest
 
 	Retry     bool // the policy is onced.Retry, not onced.Hold
 	Lease     int64
@@ -102,7 +103,7 @@ func (r *Row) StateAt(now int64) onced.State {
 // ExpiresAt returns the end of a settled record's retention.
 func (r *Row) ExpiresAt() int64 {
 	if e := r.extra(); e.Step != nil {
-		return cmp.Or(e.EndsAt, int64(onced.MaxInstant))
+		return cmp.Or(e.EndsAt, int64(admin.MaxInstant))
 	}
 	return r.CompletedAt + r.Retention
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file implements spec §3.14. A step is an ordinary record, and the row of its operation has its name.
@@ -28,14 +30,14 @@ func operationID(id onced.ID, s *onced.Step) onced.ID {
 
 // stepID returns the ID of a step of the operation with this ID and row.
 func (r *Row) stepID(operation onced.ID, name string) onced.ID {
-	return onced.ID{Tenant: operation.Tenant, Scope: onced.StepScope, Key: onced.StepKey(r.stepSeed(operation), name)}
+	return onced.ID{Tenant: operation.Tenant, Scope: onced.StepScope, Key: stored.StepKey(r.stepSeed(operation), name)}
 }
 
 func (r *Row) stepSeed(operation onced.ID) string {
 	if seed := r.extra().StepSeed; seed != "" {
 		return seed
 	}
-	return onced.StepSeed(operation, r.Fingerprint)
+	return stored.StepSeed(operation, r.Fingerprint)
 }
 
 // stepIndex returns the position of a step in its operation's row, or -1. r can be nil.
@@ -130,19 +132,19 @@ func (r *Row) stepNames(now int64) (names []string) {
 }
 
 // HistoryOf returns the attempts and the steps of a key. read returns nil for a key without a row.
-func HistoryOf(id onced.ID, m Meta, read func(onced.ID) (*Row, error)) (onced.KeyHistory, error) {
+func HistoryOf(id onced.ID, m Meta, read func(onced.ID) (*Row, error)) (admin.KeyHistory, error) {
 	op, err := read(id)
 	if err != nil {
-		return onced.KeyHistory{}, err
+		return admin.KeyHistory{}, err
 	}
-	h := onced.KeyHistory{Attempts: op.AttemptsAt(m.Clock), Step: op.extra().Step}
+	h := admin.KeyHistory{Attempts: op.AttemptsAt(m.Clock), Step: op.extra().Step}
 	for _, name := range op.stepNames(m.Clock) {
 		stepID := op.stepID(id, name)
 		row, err := read(stepID)
 		if err != nil {
-			return onced.KeyHistory{}, err
+			return admin.KeyHistory{}, err
 		}
-		s := onced.StepHistory{Name: name, Record: RecordOf(stepID, m.InGap(row), m.Clock), Attempts: row.AttemptsAt(m.Clock)}
+		s := admin.StepHistory{Name: name, Record: RecordOf(stepID, m.InGap(row), m.Clock), Attempts: row.AttemptsAt(m.Clock)}
 		if s.Attempts == nil && s.Record.State != onced.StateAbsent {
 			s.Attempts = []onced.Attempt{row.currentAttempt(m.Clock)}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file has the commands of transcripts that concern lookups, steps, and attempts.
@@ -36,7 +37,7 @@ func (s *session) inspect(name string, id onced.ID, now int64) (string, bool) {
 	row, _ := s.table.Row(id)
 	switch name {
 	case "restore":
-		s.table.PutMeta(meta.WithGap(onced.GapRestore))
+		s.table.PutMeta(meta.WithGap(routelist.GapRestore))
 		return "done", true
 	case "due":
 		meta.Clock = now

@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/stored"
 )
 
 var update = flag.Bool("update", false, "write the current results to testdata")
@@ -90,7 +91,7 @@ func (s *session) run(t *testing.T, words []string) string {
 		id.Tenant = args.values["tenant"]
 	}
 	if operation, name, ok := strings.Cut(args.values["key"], "/"); ok { // a step, whose operation has the fingerprint ""
-		id = onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(testID(operation), ""), name)}
+		id = onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(testID(operation), ""), name)}
 	}
 	if out, ok := s.inspect(words[1], id, now); ok {
 		return out

@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/onced/onced"
+import (
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+)
 
 // Meta contains the values of the table that do not belong to a single record.
 type Meta struct {
@@ -74,7 +77,7 @@ type Tx interface {
 	// PutSession stores a session of which one lane has changed. nil deletes it.
 	PutSession(name string, s *Session, lane int)
 	// PutDecision stores a decision, which is due at item.At. nil deletes it. The table also updates its index by ID.
-	PutDecision(item DueItem, d *onced.Decision)
+	PutDecision(item DueItem, d *admin.Decision)
 	// PutCounts replaces the tenant's counts.
 	PutCounts(tenant string, c Counts)
 	// PutMeta replaces the metadata.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // Value is a value of the Redis port, as the table stores it. All times and durations are in milliseconds. A Value in
@@ -35,7 +36,7 @@ func (v *Value) At(now int64) *Value {
 // MarkerRow returns the row that shows a marker to operators. v must have a lease.
 func (v *Value) MarkerRow() *Row {
 	return &Row{
-		Phase: PhaseRunning, Attempt: 1, Token: uint64(v.WrittenAt), Route: onced.MarkerRoute,
+		Phase: PhaseRunning, Attempt: 1, Token: uint64(v.WrittenAt), Route: redistable.MarkerRoute,
 		Lease: v.Lease, CreatedAt: v.WrittenAt, LeaseUntil: v.WrittenAt + v.Lease,
 		UnknownReason: "the application stored no result within its lease",
 	}
@@ -99,14 +100,14 @@ func (x executor) writeValues(c *command.WriteValues, d *command.Decision) ([]by
 	return results, OutcomeDone, nil
 }
 
-func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite, d *command.Decision) (onced.ValueResult, error) {
+func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite, d *command.Decision) (redistable.ValueResult, error) {
 	id := valueID(c, w.Key)
 	stored, err := x.Value(id)
 	if err != nil {
-		return onced.ValueResult{}, err
+		return redistable.ValueResult{}, err
 	}
 	old := stored.At(x.now)
-	result := onced.ValueResult{Existed: old != nil}
+	result := redistable.ValueResult{Existed: old != nil}
 	if result.Erased, err = x.needsErased(c, w, old); err != nil || result.Erased {
 		return result, err
 	}
@@ -118,17 +119,17 @@ func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite, d *c
 		return result, err
 	}
 	var next *Value
-	switch onced.ValueAction(w.Action) {
-	case onced.SetValue:
+	switch redistable.ValueAction(w.Action) {
+	case redistable.SetValue:
 		next = &Value{Data: w.Data, WrittenAt: x.now, ExpiresAt: expiresAt, Lease: w.LeaseMs}
-	case onced.SetExpiry:
+	case redistable.SetExpiry:
 		if old == nil {
 			return result, nil
 		}
 		changed := *old
 		changed.ExpiresAt, changed.Imported = expiresAt, false
 		next = &changed
-	case onced.DeleteValue:
+	case redistable.DeleteValue:
 	default:
 		return result, fmt.Errorf("action %d on a value: %w", w.Action, ErrUnknownCommand)
 	}
@@ -144,7 +145,7 @@ func (x reader) needsErased(c *command.WriteValues, w *command.ValueWrite, old *
 	if w.ReturnOld && old != nil && old.Erased {
 		return true, nil
 	}
-	if onced.ValueConditions(w.Conditions)&(onced.IfEqual|onced.IfEqualOrAbsent) == 0 {
+	if redistable.ValueConditions(w.Conditions)&(redistable.IfEqual|redistable.IfEqualOrAbsent) == 0 {
 		return false, nil
 	}
 	compared, err := x.Value(valueID(c, w.EqualKey))
@@ -176,25 +177,25 @@ func (x reader) expiry(w *command.ValueWrite, old *Value) int64 {
 
 // meetsConditions reports whether the write may take effect. old is the current value, or nil.
 func (x reader) meetsConditions(c *command.WriteValues, w *command.ValueWrite, old *Value, expiresAt int64) (bool, error) {
-	conditions := onced.ValueConditions(w.Conditions)
-	has := func(one onced.ValueConditions) bool { return conditions&one != 0 }
+	conditions := redistable.ValueConditions(w.Conditions)
+	has := func(one redistable.ValueConditions) bool { return conditions&one != 0 }
 	switch {
-	case has(onced.IfAbsent) && old != nil,
-		has(onced.IfPresent) && old == nil,
-		has(onced.IfExpires) && (old == nil || old.ExpiresAt == 0),
-		has(onced.IfNeverExpires) && (old == nil || old.ExpiresAt != 0),
-		has(onced.IfLater) && (old == nil || old.ExpiresAt == 0 || expiresAt <= old.ExpiresAt),
-		has(onced.IfEarlier) && (old == nil || old.ExpiresAt != 0 && expiresAt >= old.ExpiresAt),
-		has(onced.IfWrittenAt) && (old == nil || old.WrittenAt != w.WrittenAtMs),
-		has(onced.IfMarker) && (old == nil || old.Lease == 0):
+	case has(redistable.IfAbsent) && old != nil,
+		has(redistable.IfPresent) && old == nil,
+		has(redistable.IfExpires) && (old == nil || old.ExpiresAt == 0),
+		has(redistable.IfNeverExpires) && (old == nil || old.ExpiresAt != 0),
+		has(redistable.IfLater) && (old == nil || old.ExpiresAt == 0 || expiresAt <= old.ExpiresAt),
+		has(redistable.IfEarlier) && (old == nil || old.ExpiresAt != 0 && expiresAt >= old.ExpiresAt),
+		has(redistable.IfWrittenAt) && (old == nil || old.WrittenAt != w.WrittenAtMs),
+		has(redistable.IfMarker) && (old == nil || old.Lease == 0):
 		return false, nil
-	case has(onced.IfEqual | onced.IfEqualOrAbsent):
+	case has(redistable.IfEqual | redistable.IfEqualOrAbsent):
 		compared, err := x.Value(valueID(c, w.EqualKey))
 		if err != nil {
 			return false, err
 		}
 		if compared = compared.At(x.now); compared == nil {
-			return has(onced.IfEqualOrAbsent), nil
+			return has(redistable.IfEqualOrAbsent), nil
 		}
 		return string(compared.Data) == string(w.EqualData), nil
 	}
@@ -322,7 +323,7 @@ func DecodeSession(b []byte) (*Session, error) {
 	return s, nil
 }
 
-// The flags of an encoded onced.ValueResult.
+// The flags of an encoded redistable.ValueResult.
 const (
 	flagApplied = 1 << iota
 	flagOverQuota
@@ -330,7 +331,7 @@ const (
 	flagErased
 )
 
-func appendValueResult(b []byte, r onced.ValueResult) []byte {
+func appendValueResult(b []byte, r redistable.ValueResult) []byte {
 	var flags byte
 	if r.Applied {
 		flags |= flagApplied
@@ -348,12 +349,12 @@ func appendValueResult(b []byte, r onced.ValueResult) []byte {
 }
 
 // ValueResults returns the results of a request with n writes.
-func ValueResults(r Result, n int) ([]onced.ValueResult, error) {
+func ValueResults(r Result, n int) ([]redistable.ValueResult, error) {
 	d := decoder{b: r.Values}
-	results := make([]onced.ValueResult, n)
+	results := make([]redistable.ValueResult, n)
 	for i := range results {
 		flags := d.byte()
-		results[i] = onced.ValueResult{
+		results[i] = redistable.ValueResult{
 			Applied: flags&flagApplied != 0, OverQuota: flags&flagOverQuota != 0, Existed: flags&flagExisted != 0, Old: d.bytes(),
 			Erased: flags&flagErased != 0,
 		}
@@ -364,23 +365,23 @@ func ValueResults(r Result, n int) ([]onced.ValueResult, error) {
 // ReadValues returns values at the given time. The error is CodeInvalidRequest if they are too large together.
 func ReadValues(from interface {
 	Value(id onced.ID) (*Value, error)
-}, r onced.ReadValuesRequest, now int64) (onced.ReadValuesResult, error) {
-	result, size := onced.ReadValuesResult{Values: make([]*onced.Value, len(r.Keys)), Now: onced.Instant(now)}, 0
+}, r redistable.ReadValuesRequest, now int64) (redistable.ReadValuesResult, error) {
+	result, size := redistable.ReadValuesResult{Values: make([]*redistable.Value, len(r.Keys)), Now: onced.Instant(now)}, 0
 	for i, key := range r.Keys {
 		v, err := from.Value(onced.ID{Tenant: r.Tenant, Scope: r.Scope, Key: onced.Key(key)})
 		if err != nil {
-			return onced.ReadValuesResult{}, err
+			return redistable.ReadValuesResult{}, err
 		}
 		if v = v.At(now); v != nil {
 			if r.NoData {
-				result.Values[i] = &onced.Value{ExpiresAt: onced.Instant(v.ExpiresAt)}
+				result.Values[i] = &redistable.Value{ExpiresAt: onced.Instant(v.ExpiresAt)}
 				continue
 			}
-			if size += len(v.Data); size > onced.MaxReadBytes {
-				return onced.ReadValuesResult{}, onced.Problemf(onced.CodeInvalidRequest,
-					"the values have more than %d bytes together; read fewer keys at a time", onced.MaxReadBytes)
+			if size += len(v.Data); size > redistable.MaxReadBytes {
+				return redistable.ReadValuesResult{}, onced.Problemf(onced.CodeInvalidRequest,
+					"the values have more than %d bytes together; read fewer keys at a time", redistable.MaxReadBytes)
 			}
-			result.Values[i] = &onced.Value{Data: v.Data, ExpiresAt: onced.Instant(v.ExpiresAt), Erased: v.Erased}
+			result.Values[i] = &redistable.Value{Data: v.Data, ExpiresAt: onced.Instant(v.ExpiresAt), Erased: v.Erased}
 		}
 	}
 	return result, nil
@@ -388,7 +389,7 @@ func ReadValues(from interface {
 
 // WriteValuesCommand returns the command for a request. The lane must not have another request that is still in
 // progress, and the sequence must be larger than that of the lane's previous request.
-func WriteValuesCommand(r onced.WriteValuesRequest, session string, lane uint32, sequence uint64) *command.Command {
+func WriteValuesCommand(r redistable.WriteValuesRequest, session string, lane uint32, sequence uint64) *command.Command {
 	c := &command.WriteValues{
 		Session: session, Lane: lane, Sequence: sequence, Tenant: r.Tenant, Scope: r.Scope, MaxKeys: r.MaxKeys,
 		Writes: make([]*command.ValueWrite, len(r.Writes)),

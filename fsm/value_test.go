@@ -7,36 +7,36 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // genWrites returns a random request. There are few keys and values, so that requests often affect each other.
-func genWrites(t *rapid.T) onced.WriteValuesRequest {
+func genWrites(t *rapid.T) redistable.WriteValuesRequest {
 	key := rapid.SampledFrom([]string{"", "a", "b\x00c"})
 	data := rapid.Custom(func(t *rapid.T) []byte { return []byte(rapid.SampledFrom([]string{"", "x", "y"}).Draw(t, "data")) })
-	write := rapid.Custom(func(t *rapid.T) onced.ValueWrite {
-		return onced.ValueWrite{
+	write := rapid.Custom(func(t *rapid.T) redistable.ValueWrite {
+		return redistable.ValueWrite{
 			Key:    key.Draw(t, "key"),
-			Action: rapid.SampledFrom([]onced.ValueAction{onced.SetValue, onced.SetValue, onced.SetExpiry, onced.DeleteValue}).Draw(t, "action"),
+			Action: rapid.SampledFrom([]redistable.ValueAction{redistable.SetValue, redistable.SetValue, redistable.SetExpiry, redistable.DeleteValue}).Draw(t, "action"),
 			Data:   data.Draw(t, "data"),
-			Expiry: onced.ExpiryTime{
+			Expiry: redistable.ExpiryTime{
 				Keep:    rapid.Bool().Draw(t, "keep"),
 				AfterMs: rapid.SampledFrom([]int64{0, 0, -1, 5, 20, 1<<63 - 1}).Draw(t, "after"),
 			},
-			If:       onced.ValueConditions(rapid.SampledFrom([]int{0, 0, 1, 2, 4, 8, 16, 32, 64, 128, 16 | 128}).Draw(t, "if")),
+			If:       redistable.ValueConditions(rapid.SampledFrom([]int{0, 0, 1, 2, 4, 8, 16, 32, 64, 128, 16 | 128}).Draw(t, "if")),
 			EqualKey: key.Draw(t, "equal key"), EqualData: data.Draw(t, "equal data"),
 			ReturnOld: rapid.Bool().Draw(t, "return old"),
 		}
 	})
-	return onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: rapid.SliceOfN(write, 1, 3).Draw(t, "writes"),
+	return redistable.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: rapid.SliceOfN(write, 1, 3).Draw(t, "writes"),
 		MaxKeys: rapid.SampledFrom([]int64{0, 2}).Draw(t, "quota")}
 }
 
-func allValues(t *rapid.T, table *fsmtest.Table, now int64) []*onced.Value {
-	r, err := fsm.ReadValues(table, onced.ReadValuesRequest{Tenant: "t", Scope: "0", Keys: []string{"", "a", "b\x00c"}}, now)
+func allValues(t *rapid.T, table *fsmtest.Table, now int64) []*redistable.Value {
+	r, err := fsm.ReadValues(table, redistable.ReadValuesRequest{Tenant: "t", Scope: "0", Keys: []string{"", "a", "b\x00c"}}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,34 +123,34 @@ func TestExpiredValues(t *testing.T) {
 func TestValueConditions(t *testing.T) {
 	const ttl = 10_000
 	for name, tc := range map[string]struct {
-		write                  onced.ValueWrite
+		write                  redistable.ValueWrite
 		absent, keep, expiring bool // whether the write applies to a missing key, to one that never expires, and to one that expires
 	}{
-		"absent":        {onced.ValueWrite{If: onced.IfAbsent}, true, false, false},
-		"present":       {onced.ValueWrite{If: onced.IfPresent}, false, true, true},
-		"equal":         {onced.ValueWrite{If: onced.IfEqual, EqualKey: "k", EqualData: []byte("v")}, false, true, true},
-		"different":     {onced.ValueWrite{If: onced.IfEqual, EqualKey: "k", EqualData: []byte("w")}, false, false, false},
-		"other key":     {onced.ValueWrite{If: onced.IfEqual, EqualKey: "l", EqualData: []byte("v")}, false, false, false},
-		"equal or none": {onced.ValueWrite{If: onced.IfEqualOrAbsent, EqualKey: "k", EqualData: []byte("v")}, true, true, true},
-		"expires":       {onced.ValueWrite{If: onced.IfExpires}, false, false, true},
-		"never expires": {onced.ValueWrite{If: onced.IfNeverExpires}, false, true, false},
-		"later":         {onced.ValueWrite{If: onced.IfLater, Expiry: onced.ExpiryTime{AfterMs: ttl + 1}}, false, false, true},
-		"not later":     {onced.ValueWrite{If: onced.IfLater, Expiry: onced.ExpiryTime{AfterMs: ttl}}, false, false, false},
-		"no overflow":   {onced.ValueWrite{If: onced.IfLater, Expiry: onced.ExpiryTime{AfterMs: 1<<63 - 1}}, false, false, true},
-		"earlier":       {onced.ValueWrite{If: onced.IfEarlier, Expiry: onced.ExpiryTime{AfterMs: ttl - 1}}, false, true, true},
-		"not earlier":   {onced.ValueWrite{If: onced.IfEarlier, Expiry: onced.ExpiryTime{AfterMs: ttl}}, false, true, false},
-		"written at":    {onced.ValueWrite{If: onced.IfWrittenAt, WrittenAt: 1000}, false, true, true},
-		"marker":        {onced.ValueWrite{If: onced.IfMarker}, false, false, false},
-		"written later": {onced.ValueWrite{If: onced.IfWrittenAt, WrittenAt: 1001}, false, false, false},
+		"absent":        {redistable.ValueWrite{If: redistable.IfAbsent}, true, false, false},
+		"present":       {redistable.ValueWrite{If: redistable.IfPresent}, false, true, true},
+		"equal":         {redistable.ValueWrite{If: redistable.IfEqual, EqualKey: "k", EqualData: []byte("v")}, false, true, true},
+		"different":     {redistable.ValueWrite{If: redistable.IfEqual, EqualKey: "k", EqualData: []byte("w")}, false, false, false},
+		"other key":     {redistable.ValueWrite{If: redistable.IfEqual, EqualKey: "l", EqualData: []byte("v")}, false, false, false},
+		"equal or none": {redistable.ValueWrite{If: redistable.IfEqualOrAbsent, EqualKey: "k", EqualData: []byte("v")}, true, true, true},
+		"expires":       {redistable.ValueWrite{If: redistable.IfExpires}, false, false, true},
+		"never expires": {redistable.ValueWrite{If: redistable.IfNeverExpires}, false, true, false},
+		"later":         {redistable.ValueWrite{If: redistable.IfLater, Expiry: redistable.ExpiryTime{AfterMs: ttl + 1}}, false, false, true},
+		"not later":     {redistable.ValueWrite{If: redistable.IfLater, Expiry: redistable.ExpiryTime{AfterMs: ttl}}, false, false, false},
+		"no overflow":   {redistable.ValueWrite{If: redistable.IfLater, Expiry: redistable.ExpiryTime{AfterMs: 1<<63 - 1}}, false, false, true},
+		"earlier":       {redistable.ValueWrite{If: redistable.IfEarlier, Expiry: redistable.ExpiryTime{AfterMs: ttl - 1}}, false, true, true},
+		"not earlier":   {redistable.ValueWrite{If: redistable.IfEarlier, Expiry: redistable.ExpiryTime{AfterMs: ttl}}, false, true, false},
+		"written at":    {redistable.ValueWrite{If: redistable.IfWrittenAt, WrittenAt: 1000}, false, true, true},
+		"marker":        {redistable.ValueWrite{If: redistable.IfMarker}, false, false, false},
+		"written later": {redistable.ValueWrite{If: redistable.IfWrittenAt, WrittenAt: 1001}, false, false, false},
 	} {
-		for before, want := range map[onced.ExpiryTime]bool{{Keep: true}: tc.absent, {}: tc.keep, {AfterMs: ttl}: tc.expiring} {
-			tc.write.Key, tc.write.Action, tc.write.Data = "k", onced.SetValue, []byte("new")
-			writes := []onced.ValueWrite{{Key: "k", Action: onced.SetValue, Data: []byte("v"), Expiry: before}, tc.write}
+		for before, want := range map[redistable.ExpiryTime]bool{{Keep: true}: tc.absent, {}: tc.keep, {AfterMs: ttl}: tc.expiring} {
+			tc.write.Key, tc.write.Action, tc.write.Data = "k", redistable.SetValue, []byte("new")
+			writes := []redistable.ValueWrite{{Key: "k", Action: redistable.SetValue, Data: []byte("v"), Expiry: before}, tc.write}
 			if before.Keep { // there is no value yet
 				writes = writes[1:]
 			}
 			table := fsmtest.NewTable()
-			c := fsm.WriteValuesCommand(onced.WriteValuesRequest{Tenant: "t", Writes: writes}, "s", 0, 1)
+			c := fsm.WriteValuesCommand(redistable.WriteValuesRequest{Tenant: "t", Writes: writes}, "s", 0, 1)
 			applied, err := fsm.Apply(table, 1, &command.Entry{StampMs: 1000, Commands: []*command.Command{c}})
 			if err != nil {
 				t.Fatal(err)
@@ -168,9 +168,11 @@ func TestValueConditions(t *testing.T) {
 
 func TestValueQuota(t *testing.T) {
 	table := fsmtest.NewTable()
-	set := func(key string) onced.ValueWrite { return onced.ValueWrite{Key: key, Action: onced.SetValue} }
-	c := fsm.WriteValuesCommand(onced.WriteValuesRequest{Tenant: "t", MaxKeys: 2, Writes: []onced.ValueWrite{
-		set("a"), set("b"), set("c"), set("a"), {Key: "b", Action: onced.DeleteValue}, set("c"),
+	set := func(key string) redistable.ValueWrite {
+		return redistable.ValueWrite{Key: key, Action: redistable.SetValue}
+	}
+	c := fsm.WriteValuesCommand(redistable.WriteValuesRequest{Tenant: "t", MaxKeys: 2, Writes: []redistable.ValueWrite{
+		set("a"), set("b"), set("c"), set("a"), {Key: "b", Action: redistable.DeleteValue}, set("c"),
 	}}, "s", 0, 1)
 	applied, err := fsm.Apply(table, 1, &command.Entry{StampMs: 1000, Commands: []*command.Command{c}})
 	if err != nil {
@@ -185,7 +187,7 @@ func TestValueQuota(t *testing.T) {
 }
 
 func TestUnknownValueAction(t *testing.T) {
-	c := fsm.WriteValuesCommand(onced.WriteValuesRequest{Tenant: "t", Writes: []onced.ValueWrite{{Action: 77}}}, "s", 0, 1)
+	c := fsm.WriteValuesCommand(redistable.WriteValuesRequest{Tenant: "t", Writes: []redistable.ValueWrite{{Action: 77}}}, "s", 0, 1)
 	_, err := fsm.Apply(fsmtest.NewTable(), 1, &command.Entry{Commands: []*command.Command{c}})
 	if !errors.Is(err, fsm.ErrUnknownCommand) {
 		t.Errorf("got %v, want ErrUnknownCommand, because the other nodes may know the action", err)

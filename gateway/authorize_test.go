@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 )
 
@@ -221,7 +222,7 @@ func TestBrokenEndpointIsAFinding(t *testing.T) {
 		}
 		gw.send(charge("k", "x", as("acme-1"))).expect(t, 503, onced.CodeUnavailable)
 	}
-	if got := board.List(); len(got) != 1 || got[0].Kind != onced.FindingAuthorize || !strings.Contains(got[0].Text, "login page") {
+	if got := board.List(); len(got) != 1 || got[0].Kind != admin.FindingAuthorize || !strings.Contains(got[0].Text, "login page") {
 		t.Fatalf("got the findings %v", got)
 	}
 	s.with(func() { s.whoami = nil })

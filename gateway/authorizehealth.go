@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/authorize"
+	"github.com/onced/onced/internal/admin"
 )
 
 // authorizeFailures is how many calls to an endpoint must fail in a row before that is a finding. A single one can be due to its caller.
@@ -17,7 +17,7 @@ const authorizeFailures = 3
 
 // authorizeHealth reports the endpoints that neither accept nor refuse callers, because all their routes then respond with 503.
 type authorizeHealth struct {
-	report  func(onced.FindingKind, string) // nil if only the log has the failures
+	report  func(admin.FindingKind, string) // nil if only the log has the failures
 	failing atomic.Bool                     // failures is not empty
 
 	mu       sync.Mutex
@@ -39,7 +39,7 @@ func (h *authorizeHealth) note(e authorize.Endpoint, err error) {
 		h.problems[name] = fmt.Sprintf("the gateway responds with 503 on the routes with authorize: %s, because %v; see docs/authorize.md", name, err)
 	}
 	h.failing.Store(len(h.failures) > 0)
-	h.report(onced.FindingAuthorize, strings.Join(slices.Sorted(maps.Values(h.problems)), "; "))
+	h.report(admin.FindingAuthorize, strings.Join(slices.Sorted(maps.Values(h.problems)), "; "))
 }
 
 // reset forgets all failures, which a reload may have corrected. It must be called before the first note.
@@ -47,7 +47,7 @@ func (h *authorizeHealth) reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.problems) > 0 {
-		h.report(onced.FindingAuthorize, "")
+		h.report(admin.FindingAuthorize, "")
 	}
 	h.failures, h.problems = map[string]int{}, map[string]string{}
 }

@@ -99,7 +99,7 @@ func (o *operation) checkStillWanted() error {
 func (o *operation) refuseNewKey(cause string) error {
 	route := o.policy.Match
 	o.g.Meter.Overloaded(route, "breaker")
-	o.g.counts.add(onced.Report{Warnings: []onced.Warning{{Kind: "breaker", Subject: reports.ShortenName(route)}}})
+	o.g.counts.add(reports.Report{Warnings: []reports.Warning{{Kind: "breaker", Subject: reports.ShortenName(route)}}})
 	problem := onced.Problemf(onced.CodeUpstreamUnavailable, "the service behind the gateway %s; nothing was started", cause)
 	return retryAfter(problem, 5*time.Second)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 var plainRoute = Route{Match: "POST /orders/{order}/pay"}
@@ -99,7 +100,7 @@ func TestBreakerRefusesOnlyNewKeys(t *testing.T) {
 		s.pay("first-trial", "Status", "502").want(502)
 		s.pay("new").stopped()
 
-		status := onced.ClusterStatus{Reported: s.g.RecentCounts()}
+		status := admin.ClusterStatus{Reported: s.g.RecentCounts()}
 		status.Assess(time.Now())
 		if !strings.Contains(fmt.Sprint(status.Hints), `circuit breaker of "POST /orders/{order}/pay"`) {
 			s.t.Errorf("the status has the hints %q", status.Hints)

@@ -11,26 +11,26 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/services"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).
 // The state machine decides about each reserve, so nothing here has to be up to date for safety, except as in
 // untilJudged.
 type claims struct {
-	turn    chan struct{}                   // has an element during a round or a reload
-	wake    chan struct{}                   // has an element if a round is due
-	refused atomic.Pointer[map[string]bool] // the digests of the routes that the last round did not allow
-	list    atomic.Pointer[onced.RouteList] // of the last round that has succeeded
-	rounds  atomic.Int64                    // that have begun
-	judged  atomic.Bool                     // a round has succeeded
+	turn    chan struct{}                       // has an element during a round or a reload
+	wake    chan struct{}                       // has an element if a round is due
+	refused atomic.Pointer[map[string]bool]     // the digests of the routes that the last round did not allow
+	list    atomic.Pointer[routelist.RouteList] // of the last round that has succeeded
+	rounds  atomic.Int64                        // that have begun
+	judged  atomic.Bool                         // a round has succeeded
 
 	// turn protects the other fields.
-	denied     []onced.RouteClaim // the claims behind refused
-	lastErr    error              // of the last round
-	logged     map[string]bool    // the messages of the last round
-	waiting    *waitingReload     // nil unless the last reload was refused
-	secretRead bool               // keysHaveNoSecret has looked at the records
+	denied     []routelist.RouteClaim // the claims behind refused
+	lastErr    error                  // of the last round
+	logged     map[string]bool        // the messages of the last round
+	waiting    *waitingReload         // nil unless the last reload was refused
+	secretRead bool                   // keysHaveNoSecret has looked at the records
 	reading    routes.SecretSearch
 
 	admitted  map[string]bool // the digests that the cluster has allowed since the gateway started
@@ -39,7 +39,7 @@ type claims struct {
 
 // Pauses between two rounds.
 const (
-	claimPause       = 5 * time.Second // less than onced.ClaimInterval
+	claimPause       = 5 * time.Second // less than routelist.ClaimInterval
 	urgentClaimPause = time.Second     // while something waits for an operator or for the cluster
 )
 
@@ -50,7 +50,7 @@ var errLowLevel = onced.Problemf(onced.CodeUnavailable,
 	"the cluster's feature level is too low; start all its nodes, and upgrade them to 1.3.0 or later")
 
 // checkLevel refuses the list of a cluster that cannot judge every kind of route. Orders came last.
-func checkLevel(l *onced.RouteList) error {
+func checkLevel(l *routelist.RouteList) error {
 	if !l.Orders {
 		return errLowLevel
 	}
@@ -59,7 +59,7 @@ func checkLevel(l *onced.RouteList) error {
 
 // claimedRoute is a protected route as the cluster sees it.
 type claimedRoute struct {
-	onced.Route
+	routelist.Route
 	digest string
 	policy *routes.Policy
 }
@@ -67,7 +67,7 @@ type claimedRoute struct {
 // serviceOf returns the name under which the cluster remembers the routes of a configuration.
 func (g *Gateway) serviceOf(cfg *activeConfig) string {
 	if g.InNode {
-		return cmp.Or(cfg.Service, onced.NodesService)
+		return cmp.Or(cfg.Service, routelist.NodesService)
 	}
 	return cfg.Service
 }
@@ -90,18 +90,18 @@ func (g *Gateway) describeRoutes(cfg *activeConfig) {
 
 // claimOf returns the claim for a route of cfg. It replaces the overlapping routes of the same service in the list, and
 // those of old, which is the gateway's configuration before a reload.
-func (g *Gateway) claimOf(r claimedRoute, purpose onced.ClaimPurpose, cfg, old *activeConfig, l *onced.RouteList) onced.RouteClaim {
-	c := onced.RouteClaim{Route: r.Route, Purpose: purpose}
+func (g *Gateway) claimOf(r claimedRoute, purpose routelist.ClaimPurpose, cfg, old *activeConfig, l *routelist.RouteList) routelist.RouteClaim {
+	c := routelist.RouteClaim{Route: r.Route, Purpose: purpose}
 	state := l.Find(r.digest)
-	active := state != nil && state.Status == onced.RouteActive
-	if active && purpose == onced.ClaimUse {
+	active := state != nil && state.Status == routelist.RouteActive
+	if active && purpose == routelist.ClaimUse {
 		return c // It has already replaced them.
 	}
 	for i := range l.Routes {
 		s := &l.Routes[i]
-		own := r.Service != "" && s.Service == r.Service || g.InNode && s.Service == onced.NodesService || old.used[s.ID]
+		own := r.Service != "" && s.Service == r.Service || g.InNode && s.Service == routelist.NodesService || old.used[s.ID]
 		superseded := !cfg.used[s.ID] || slices.Equal(s.Settings, r.Settings) || r.OnlyAddsGuards(&s.Route)
-		matters := s.Status == onced.RouteActive || s.Status == onced.RouteRetired && s.LiveUntil > l.Now
+		matters := s.Status == routelist.RouteActive || s.Status == routelist.RouteRetired && s.LiveUntil > l.Now
 		if !own || !superseded || !matters || s.ID == r.digest {
 			continue
 		}
@@ -192,7 +192,7 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	}
 	g.continueReload(ctx, &list)
 	cfg := g.config.Load()
-	var all []onced.RouteClaim
+	var all []routelist.RouteClaim
 	for _, r := range cfg.claimed {
 		all = append(all, g.claimOf(r, c.purposeOf(r), cfg, cfg, &list))
 	}
@@ -201,18 +201,18 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	}
 	c.list.Store(&list)
 	var warnings []string
-	for _, text := range services.SharedNames(&list, func(digest string) bool { return cfg.used[digest] }) {
-		warnings = append(warnings, "gateway: "+text+"; "+services.Cure)
+	for _, text := range routelist.SharedNames(&list, func(digest string) bool { return cfg.used[digest] }) {
+		warnings = append(warnings, "gateway: "+text+"; "+routelist.SharedNameCure)
 	}
 	was := c.denied
 	g.judge(&list, all, warnings)
-	g.notify(ctx, slices.DeleteFunc(was, func(old onced.RouteClaim) bool { return cfg.used[old.Digest()] }), onced.ClaimWithdraw)
+	g.notify(ctx, slices.DeleteFunc(was, func(old routelist.RouteClaim) bool { return cfg.used[old.Digest()] }), routelist.ClaimWithdraw)
 	return nil
 }
 
 // claim sends claims, and returns the list afterward.
-func (g *Gateway) claim(ctx context.Context, list onced.RouteList, all []onced.RouteClaim) (_ onced.RouteList, err error) {
-	for part := range slices.Chunk(all, onced.MaxClaims) {
+func (g *Gateway) claim(ctx context.Context, list routelist.RouteList, all []routelist.RouteClaim) (_ routelist.RouteList, err error) {
+	for part := range slices.Chunk(all, routelist.MaxClaims) {
 		if err == nil {
 			list, err = g.Routes.ClaimRoutes(ctx, part)
 		}
@@ -221,7 +221,7 @@ func (g *Gateway) claim(ctx context.Context, list onced.RouteList, all []onced.R
 }
 
 // judge notes and logs what the cluster thinks of the routes in use.
-func (g *Gateway) judge(l *onced.RouteList, all []onced.RouteClaim, warnings []string) {
+func (g *Gateway) judge(l *routelist.RouteList, all []routelist.RouteClaim, warnings []string) {
 	refused := map[string]bool{}
 	g.claims.denied = nil
 	var errs []string

@@ -7,20 +7,21 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file has the parts of the claims that only routes with guards need (spec §3.11).
 
 // purposeOf returns why the gateway claims a route that it runs with. The caller has the turn.
-func (c *claims) purposeOf(r claimedRoute) onced.ClaimPurpose {
+func (c *claims) purposeOf(r claimedRoute) routelist.ClaimPurpose {
 	if !c.admitted[r.digest] {
-		return onced.ClaimStart
+		return routelist.ClaimStart
 	}
-	return onced.ClaimUse
+	return routelist.ClaimUse
 }
 
 // admit notes that the cluster has allowed the claims. The caller has the turn.
-func (c *claims) admit(all ...onced.RouteClaim) {
+func (c *claims) admit(all ...routelist.RouteClaim) {
 	if c.admitted == nil {
 		c.admitted = map[string]bool{}
 	}
@@ -40,7 +41,7 @@ func (c *claims) untilJudged(r onced.ReserveRequest) onced.ReserveRequest {
 }
 
 // keepsGuardsElsewhere reports whether another route of cfg than r succeeds the guarded route s.
-func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *onced.Route) bool {
+func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *routelist.Route) bool {
 	return s.IsGuarded() && r.Name != s.Name && slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool {
 		return o.digest != r.digest && (o.Name == s.Name || !o.DropsGuard(s) || !r.policy.Overlaps(s.Match) && o.paysLike(s))
 	})
@@ -48,7 +49,7 @@ func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *onced.Route) bo
 
 // movesGuard reports whether r, which is new, may be the guarded route s at another path. That changes the default name of
 // its guard.
-func (cfg *activeConfig) movesGuard(r claimedRoute, s *onced.Route) bool {
+func (cfg *activeConfig) movesGuard(r claimedRoute, s *routelist.Route) bool {
 	if r.paysLike(s) && len(r.Changes(s)) > 0 { // The orders do not depend on the path. With equal settings, r inherits the keys.
 		return false
 	}
@@ -58,9 +59,9 @@ func (cfg *activeConfig) movesGuard(r claimedRoute, s *onced.Route) bool {
 var pathSegment = regexp.MustCompile(`path segment \d+`)
 
 // paysLike reports whether s has pays, and r has all its guards, wherever their values are in the path.
-func (r claimedRoute) paysLike(s *onced.Route) bool {
-	return s.Setting(onced.SettingPays) != "" && !slices.ContainsFunc(s.Settings, func(old onced.RouteSetting) bool {
-		return onced.IsGuardSetting(old.Name) && pathSegment.ReplaceAllString(old.Value, "") != pathSegment.ReplaceAllString(r.Setting(old.Name), "")
+func (r claimedRoute) paysLike(s *routelist.Route) bool {
+	return s.Setting(routelist.SettingPays) != "" && !slices.ContainsFunc(s.Settings, func(old routelist.RouteSetting) bool {
+		return routelist.IsGuardSetting(old.Name) && pathSegment.ReplaceAllString(old.Value, "") != pathSegment.ReplaceAllString(r.Setting(old.Name), "")
 	})
 }
 

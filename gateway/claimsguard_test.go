@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // guardedPay returns a route with once_per for the variable order.
@@ -161,10 +162,10 @@ func TestChangesThatAddAGuard(t *testing.T) {
 }
 
 // unreachableRoutes is the route table of a node without a majority.
-type unreachableRoutes struct{ onced.RouteTable }
+type unreachableRoutes struct{ routelist.RouteTable }
 
-func (unreachableRoutes) ListRoutes(context.Context) (onced.RouteList, error) {
-	return onced.RouteList{}, onced.Problemf(onced.CodeUnavailable, "no leader")
+func (unreachableRoutes) ListRoutes(context.Context) (routelist.RouteList, error) {
+	return routelist.RouteList{}, onced.Problemf(onced.CodeUnavailable, "no leader")
 }
 
 // localReplays is a Keeper that, like a node, replays without looking at the route.

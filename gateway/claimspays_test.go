@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func TestPaysReplacesOncePer(t *testing.T) {
@@ -76,9 +76,9 @@ func TestPaysInAGap(t *testing.T) {
 }
 
 // routesWithoutOrders is the route table of a cluster in which some nodes do not know pays.
-type routesWithoutOrders struct{ onced.RouteTable }
+type routesWithoutOrders struct{ routelist.RouteTable }
 
-func (r routesWithoutOrders) ListRoutes(ctx context.Context) (onced.RouteList, error) {
+func (r routesWithoutOrders) ListRoutes(ctx context.Context) (routelist.RouteList, error) {
 	l, err := r.RouteTable.ListRoutes(ctx)
 	l.Orders = false
 	return l, err

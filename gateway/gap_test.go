@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -97,7 +98,7 @@ func (s *gapTest) changeScope() {
 	if s.reload(func(r *Route) { r.Scope = "route" }) == nil {
 		s.Fatal("the gateway has hidden its keys without an operator")
 	}
-	accept := onced.AcceptRequest{Digests: []string{s.g.claims.waiting.refused[0].Digest()}}
+	accept := routelist.AcceptRequest{Digests: []string{s.g.claims.waiting.refused[0].Digest()}}
 	if _, err := s.table.Routes().AcceptRoutes(s.Context(), accept); err != nil {
 		s.Fatal(err)
 	}

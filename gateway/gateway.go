@@ -25,7 +25,10 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -59,7 +62,7 @@ type Deps struct {
 	SecretIsDefault bool
 	// Routes checks that the settings of routes hide no live keys, and reports gaps. nil means Keeper if that is a
 	// RouteTable, and otherwise no checks.
-	Routes onced.RouteTable
+	Routes routelist.RouteTable
 	// InNode means that the gateway runs inside a node. All such gateways protect the same service, unless they name it.
 	InNode bool
 	// RequestTimeout limits how long a reserve takes, and how long a client waits until its response is
@@ -77,7 +80,7 @@ type Deps struct {
 	Meter   Meter
 	// Report is called with a lasting problem that needs an operator. An empty text clears the problem. It must not block.
 	// nil means that problems are only logged.
-	Report func(kind onced.FindingKind, text string)
+	Report func(kind admin.FindingKind, text string)
 	// Tracer traces protected requests. nil means none.
 	Tracer tracehook.Tracer
 	// Console is the URL of the web console, such as http://127.0.0.1:8480/ui/. Warnings in the log link to it. "" means
@@ -158,7 +161,7 @@ func New(c Config, d Deps) (*Gateway, error) {
 		d.Internal = d.Keeper
 	}
 	if d.Routes == nil {
-		d.Routes, _ = d.Keeper.(onced.RouteTable)
+		d.Routes, _ = d.Keeper.(routelist.RouteTable)
 	}
 	if d.Observe == nil {
 		d.Observe = func(Event) {}
@@ -212,7 +215,7 @@ func (g *Gateway) warn(cfg *activeConfig) {
 	} else if s.Account.Single() {
 		g.Logger.Warn("gateway: account is single: all callers that the service accepts share one set of keys")
 	}
-	if onced.TenantUsesSecret(c.Tenant) {
+	if routelist.TenantUsesSecret(c.Tenant) {
 		g.Logger.Warn("gateway: account is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")
 	}
 	if len(cfg.secret) == 0 {
@@ -320,7 +323,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = protect.ErrRouteRefused
 	}
 	if err == nil && match.Ambiguous != nil {
-		g.counts.observed(match.Ambiguous.Match, onced.ObservedRefused)
+		g.counts.observed(match.Ambiguous.Match, reports.ObservedRefused)
 	}
 	switch {
 	case err != nil:

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 func (gw *testGateway) importKey(t *testing.T, state onced.State, response *onced.Response) {
 	t.Helper()
-	item := onced.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: state, Response: response, Request: "POST /charge"}
-	if _, err := gw.keeper.Import(t.Context(), onced.ImportRequest{Items: []onced.Item{item}}); err != nil {
+	item := admin.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: state, Response: response, Request: "POST /charge"}
+	if _, err := gw.keeper.Import(t.Context(), admin.ImportRequest{Items: []admin.Item{item}}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -54,9 +54,9 @@ func (g *Gateway) observe(w http.ResponseWriter, r *http.Request, cfg *activeCon
 }
 
 // count counts the request. It is called at most once.
-func (ob *observation) count(result onced.ObservedResult) {
+func (ob *observation) count(result reports.ObservedResult) {
 	ob.op.g.counts.observed(ob.op.policy.Match, result)
-	if result == onced.ObservedUnrecorded {
+	if result == reports.ObservedUnrecorded {
 		ob.warnUnrecorded()
 	}
 }
@@ -81,7 +81,7 @@ func (ob *observation) warnUnrecorded() {
 func (ob *observation) begin(body []byte) {
 	g := ob.op.g
 	if !g.observer.start(&g.running) {
-		ob.count(onced.ObservedUnrecorded)
+		ob.count(reports.ObservedUnrecorded)
 		return
 	}
 	close(ob.begun)
@@ -174,22 +174,22 @@ func (ob *observation) holdsKey() bool {
 }
 
 // result returns what would have happened to a protected request after this result of identify or reserve.
-func (ob *observation) result(granted onced.ReserveResult, err error) onced.ObservedResult {
+func (ob *observation) result(granted onced.ReserveResult, err error) reports.ObservedResult {
 	result := reports.ResultOf(err)
 	switch {
 	case ob.holdsKey() && granted.Record.WouldRefuse != "":
-		return onced.ObservedGuarded
+		return reports.ObservedGuarded
 	case ob.holdsKey():
-		return onced.ObservedFirst
+		return reports.ObservedFirst
 	case err == nil && granted.Replayed:
-		return onced.ObservedReplayed
-	case result != onced.ObservedUnrecorded:
+		return reports.ObservedReplayed
+	case result != reports.ObservedUnrecorded:
 		return result
 	case ob.op.reservation == nil && onced.CodeOf(err) != onced.CodeUnavailable:
-		return onced.ObservedRefused
+		return reports.ObservedRefused
 	}
 	ob.op.log.Debug("gateway: the key of an observed request is not recorded", "error", err)
-	return onced.ObservedUnrecorded
+	return reports.ObservedUnrecorded
 }
 
 // store keeps the reservation until the request has ended, and records its outcome. If the request was not executed, the

@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/reports"
 )
 
 // forward passes the request to the upstream, and the response to the client.
@@ -51,13 +51,13 @@ func (ob *observation) finish() {
 	<-ob.copied
 	switch x := ob.exchange; {
 	case ob.copyErr == errCopyTooLarge:
-		ob.count(onced.ObservedRefused)
+		ob.count(reports.ObservedRefused)
 	case ob.copyErr == nil, x.unsent:
 	case x.resp == nil:
-		ob.count(onced.ObservedUnrecorded)
+		ob.count(reports.ObservedUnrecorded)
 	default:
 		if outcome, _ := ob.op.policy.Outcome(x.resp.StatusCode, x.resp.Header); outcome != protect.NotExecuted {
-			ob.count(onced.ObservedUnrecorded)
+			ob.count(reports.ObservedUnrecorded)
 		}
 	}
 }

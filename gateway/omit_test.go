@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/stored"
 )
 
 const plantedCard = "4242424242424242"
@@ -23,7 +24,7 @@ func withCard(status, headers string, copies int) string {
 // expectNoCard fails the test if plantedCard is in any record, including the internal ones.
 func (gw *testGateway) expectNoCard() {
 	gw.t.Helper()
-	scope := onced.InternalScope
+	scope := stored.InternalScope
 	for _, list := range []onced.ListRequest{{Tenant: "acme"}, {Tenant: "acme", Scope: &scope}} {
 		page, err := gw.keeper.List(gw.t.Context(), list)
 		if err != nil {

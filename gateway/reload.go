@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -28,7 +28,7 @@ func (g *Gateway) Reload(c Config) error {
 	defer cancel()
 	if w := g.claims.waiting; w != nil {
 		g.claims.waiting = nil
-		g.notify(ctx, w.refused, onced.ClaimWithdraw)
+		g.notify(ctx, w.refused, routelist.ClaimWithdraw)
 	}
 	cfg, err := g.compile(c, g.config.Load().secret)
 	if err == nil {
@@ -44,11 +44,11 @@ func (g *Gateway) Reload(c Config) error {
 }
 
 // notify tells the cluster about refused claims. If that fails, the next round repeats it, or the cluster forgets them.
-func (g *Gateway) notify(ctx context.Context, refused []onced.RouteClaim, purpose onced.ClaimPurpose) {
+func (g *Gateway) notify(ctx context.Context, refused []routelist.RouteClaim, purpose routelist.ClaimPurpose) {
 	for i := range refused {
 		refused[i].Purpose = purpose
 	}
-	_, _ = g.claim(ctx, onced.RouteList{}, refused)
+	_, _ = g.claim(ctx, routelist.RouteList{}, refused)
 }
 
 // compile returns a configuration that is ready for activate.
@@ -126,7 +126,7 @@ func (g *Gateway) checkRemoved(ctx context.Context, cfg *activeConfig) error {
 // waitingReload is a reload that needs an operator.
 type waitingReload struct {
 	cfg     *activeConfig
-	refused []onced.RouteClaim
+	refused []routelist.RouteClaim
 }
 
 // switchTo activates a configuration unless it would hide live keys. The caller has the turn.
@@ -157,7 +157,7 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 
 // claimChanged claims the routes that a reload changes. It claims the old ones first, because the cluster may not know them
 // yet, and may have older keys for them.
-func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg, old *activeConfig) (list onced.RouteList, all []onced.RouteClaim, err error) {
+func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg, old *activeConfig) (list routelist.RouteList, all []routelist.RouteClaim, err error) {
 	if err = g.claimRound(ctx); err == nil {
 		list, err = g.Routes.ListRoutes(ctx)
 	}
@@ -171,7 +171,7 @@ func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg,
 		return list, nil, errors.New("the gateway has just switched to the secret of the live keys")
 	}
 	for _, r := range changed {
-		all = append(all, g.claimOf(r, onced.ClaimReload, cfg, old, &list))
+		all = append(all, g.claimOf(r, routelist.ClaimReload, cfg, old, &list))
 	}
 	list, err = g.claim(ctx, list, all)
 	return list, all, err
@@ -196,20 +196,20 @@ func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig
 
 // continueReload keeps a refused reload ready for an operator, and completes it once it is accepted. The caller has
 // the turn.
-func (g *Gateway) continueReload(ctx context.Context, l *onced.RouteList) {
+func (g *Gateway) continueReload(ctx context.Context, l *routelist.RouteList) {
 	w := g.claims.waiting
 	if w == nil {
 		return
 	}
-	blocked := slices.DeleteFunc(slices.Clone(w.refused), func(c onced.RouteClaim) bool { return len(l.Hides(c)) == 0 })
+	blocked := slices.DeleteFunc(slices.Clone(w.refused), func(c routelist.RouteClaim) bool { return len(l.Hides(c)) == 0 })
 	switch {
 	case len(blocked) > 0:
-		g.notify(ctx, blocked, onced.ClaimWait)
+		g.notify(ctx, blocked, routelist.ClaimWait)
 		return
 	case !slices.ContainsFunc(w.refused, l.Allows): // The file may have changed long ago.
 		g.Logger.Info("gateway: the refused reload would no longer hide live keys: reload again to apply it")
 	default:
-		g.claims.admit(slices.DeleteFunc(slices.Clone(w.refused), func(c onced.RouteClaim) bool { return !l.Allows(c) })...)
+		g.claims.admit(slices.DeleteFunc(slices.Clone(w.refused), func(c routelist.RouteClaim) bool { return !l.Allows(c) })...)
 		g.activate(w.cfg)
 		g.Logger.Info("gateway: the change was accepted, so the refused reload is now active")
 	}

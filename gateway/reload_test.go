@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // shop is a service that counts its charges, and the cluster of its gateways.
@@ -80,7 +81,7 @@ func (s *shop) post(g *Gateway, path string, status int, charges int64) {
 func (s *shop) acceptAll() {
 	s.Helper()
 	l, err := s.keeper.Routes().ListRoutes(s.Context())
-	var r onced.AcceptRequest
+	var r routelist.AcceptRequest
 	for i := range l.Routes {
 		if l.Requested(&l.Routes[i]) {
 			r.Digests = append(r.Digests, l.Routes[i].ID)
@@ -215,7 +216,7 @@ func TestUndoneReloadCannotBeAccepted(t *testing.T) {
 func (s *shop) expectNoRequest() {
 	s.Helper()
 	l, err := s.keeper.Routes().ListRoutes(s.Context())
-	if err != nil || slices.ContainsFunc(l.Routes, func(r onced.RouteState) bool { return l.Requested(&r) }) {
+	if err != nil || slices.ContainsFunc(l.Routes, func(r routelist.RouteState) bool { return l.Requested(&r) }) {
 		s.Errorf("got %+v, %v", l, err)
 	}
 }

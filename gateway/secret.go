@@ -6,12 +6,13 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/usertext"
 )
 
 // chooseSecret switches to the secret that the live keys were written with, if that is another reading of the same file, or
 // none in place of the cluster's. The caller has the turn.
-func (g *Gateway) chooseSecret(ctx context.Context, l *onced.RouteList) error {
+func (g *Gateway) chooseSecret(ctx context.Context, l *routelist.RouteList) error {
 	cfg := g.config.Load()
 	if len(cfg.secret) == 0 {
 		return nil
@@ -40,19 +41,19 @@ func (g *Gateway) chooseSecret(ctx context.Context, l *onced.RouteList) error {
 
 // keysHaveNoSecret reports whether the live keys were written without the cluster's secret. That happens when a single node
 // grows into a cluster.
-func (g *Gateway) keysHaveNoSecret(ctx context.Context, cfg *activeConfig, l *onced.RouteList) (bool, error) {
+func (g *Gateway) keysHaveNoSecret(ctx context.Context, cfg *activeConfig, l *routelist.RouteList) (bool, error) {
 	if !g.SecretIsDefault {
 		return false, nil
 	}
-	var rivals []*onced.RouteState
+	var rivals []*routelist.RouteState
 	for _, r := range cfg.claimed {
-		if s := l.Find(r.digest); s != nil && s.Status == onced.RouteActive && s.LiveUntil > l.Now {
+		if s := l.Find(r.digest); s != nil && s.Status == routelist.RouteActive && s.LiveUntil > l.Now {
 			return false, nil
 		}
-		rivals = append(rivals, l.Rivals(g.claimOf(r, onced.ClaimUse, cfg, cfg, l))...)
+		rivals = append(rivals, l.Rivals(g.claimOf(r, routelist.ClaimUse, cfg, cfg, l))...)
 	}
 	if len(rivals) > 0 || g.claims.secretRead {
-		return slices.ContainsFunc(rivals, func(s *onced.RouteState) bool { return s.Setting(onced.SettingSecret) == onced.NoSecret }), nil
+		return slices.ContainsFunc(rivals, func(s *routelist.RouteState) bool { return s.Setting(routelist.SettingSecret) == routelist.NoSecret }), nil
 	}
 	// Gateways of earlier releases claimed nothing.
 	page, err := g.Internal.List(ctx, onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit})

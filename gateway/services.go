@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/services"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // owns reports whether the attempt of an unknown record went to this gateway's service. A lookup in another service would
@@ -25,16 +25,16 @@ func (g *Gateway) owns(rec onced.Record) bool {
 	}
 	// The record has no digest, or the route is very new or forgotten. Any route with the record's match can
 	// have written it, including one that is newer than the list.
-	return rec.CreatedAt < list.Now && !slices.ContainsFunc(list.Routes, func(s onced.RouteState) bool {
+	return rec.CreatedAt < list.Now && !slices.ContainsFunc(list.Routes, func(s routelist.RouteState) bool {
 		return s.Match == rec.Route && !cfg.sameService(list, &s)
 	})
 }
 
 // sameService reports whether a route of the list belongs to the service of cfg.
-func (cfg *activeConfig) sameService(l *onced.RouteList, route *onced.RouteState) bool {
+func (cfg *activeConfig) sameService(l *routelist.RouteList, route *routelist.RouteState) bool {
 	return slices.ContainsFunc(cfg.claimed, func(r claimedRoute) bool {
 		own := l.Find(r.digest)
-		return own != nil && !services.Differ(own, route)
+		return own != nil && !routelist.ServicesDiffer(own, route)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -83,7 +84,7 @@ func TestWhoSettlesAKey(t *testing.T) {
 					first := startTill(t, k, node, c.first, config)
 					first.pay("a", "Status", "502").want(502)
 					first.stop()
-					time.Sleep(2 * onced.ClaimMemory)
+					time.Sleep(2 * routelist.ClaimMemory)
 					if path != "background" {
 						second.pay(key)
 					}

@@ -3,18 +3,18 @@ package gateway
 import (
 	"fmt"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // followKeys keeps the keys at the URL in jwt_keys up to date, for a configuration that is about to replace old. old can be
 // nil. A lasting failure goes to report, or to the log if that is nil.
-func (g *Gateway) followKeys(old, next *activeConfig, report func(onced.FindingKind, string)) {
+func (g *Gateway) followKeys(old, next *activeConfig, report func(admin.FindingKind, string)) {
 	if report == nil {
 		report = g.logFindings()
 	}
 	if old != nil && old.Account.RemoteKeys() != nil && !next.Account.InheritKeys(old.Account) {
 		old.Account.RemoteKeys().Stop()
-		report(onced.FindingJWTKeys, "")
+		report(admin.FindingJWTKeys, "")
 	}
 	keys := next.Account.RemoteKeys()
 	if keys == nil {
@@ -26,7 +26,7 @@ func (g *Gateway) followKeys(old, next *activeConfig, report func(onced.FindingK
 			text = fmt.Sprintf("the gateway cannot get the keys in jwt_keys (%v): tokens with keys that it does not know get 503, "+
 				"and keys that the provider has removed can still work; check the URL and the provider", err)
 		}
-		report(onced.FindingJWTKeys, text)
+		report(admin.FindingJWTKeys, text)
 	})
 }
 
@@ -43,9 +43,9 @@ func tryNewKeys(old, next *activeConfig) error {
 }
 
 // logFindings returns a function that logs the beginning of a finding. It is not safe for concurrent use.
-func (g *Gateway) logFindings() func(onced.FindingKind, string) {
+func (g *Gateway) logFindings() func(admin.FindingKind, string) {
 	was := ""
-	return func(_ onced.FindingKind, text string) {
+	return func(_ admin.FindingKind, text string) {
 		if was == "" && text != "" {
 			g.Logger.Warn(text)
 		}

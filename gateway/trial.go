@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // Trial sends an operation and its lookup to the upstream exactly as a gateway does, but without a record, so nothing
@@ -55,7 +56,7 @@ const GuardsPath = "/.onced/guards/"
 // GuardDigest identifies a route and its guards.
 func GuardDigest(s *routes.Settings, p *routes.Policy) string {
 	r := s.Describe(p, "")
-	r.Settings = slices.DeleteFunc(r.Settings, func(s onced.RouteSetting) bool { return !onced.IsGuardSetting(s.Name) })
+	r.Settings = slices.DeleteFunc(r.Settings, func(s routelist.RouteSetting) bool { return !routelist.IsGuardSetting(s.Name) })
 	return r.Digest()
 }
 

@@ -4,8 +4,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/reports"
 )
 
 // noteUnmatched counts a request that matches no route, if its client expects protection. It logs the first one of each
@@ -15,7 +15,7 @@ func (g *Gateway) noteUnmatched(r *http.Request, cfg *activeConfig) {
 		return
 	}
 	request, first := g.counts.paths.Name(r.Method, r.URL.EscapedPath())
-	g.counts.add(onced.Report{Unmatched: []onced.UnmatchedCount{{Request: request, Count: 1}}})
+	g.counts.add(reports.Report{Unmatched: []reports.UnmatchedCount{{Request: request, Count: 1}}})
 	if first {
 		g.Logger.Warn("gateway: a request has an Idempotency-Key, but matches no route, so its retries run again; add a route, with key: off if that is intended",
 			"request", request)

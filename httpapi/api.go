@@ -10,8 +10,12 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/metrics"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
 )
@@ -29,20 +33,20 @@ type Config struct {
 	Internal      onced.Keeper // for the internal records of gateways, without the tenants' limits; nil = Keeper
 	Cluster       Cluster
 	Authenticator Authenticator
-	Admin         Admin            // nil = no endpoints to change or back up the cluster
-	Markers       onced.Markers    // nil = no endpoints for them
-	Searcher      onced.Searcher   // nil = no endpoint for it
-	History       onced.History    // nil = no endpoints for it
-	Lookups       onced.Lookups    // nil = no endpoints for them
-	Guards        onced.Guards     // nil = no endpoint for it
-	Eraser        onced.Eraser     // nil = no endpoints for it
-	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
-	Routes        onced.RouteTable // nil = no endpoints for routes and gaps
-	Reporter      onced.Reporter   // nil = no endpoint for reports
-	Tokens        onced.APITokens  // nil = no endpoints for them
-	Metrics       *metrics.Metrics // nil = none
-	Tracer        tracehook.Tracer // nil = none
-	Logger        *slog.Logger     // nil = none
+	Admin         Admin                // nil = no endpoints to change or back up the cluster
+	Markers       redistable.Markers   // nil = no endpoints for them
+	Searcher      admin.Searcher       // nil = no endpoint for it
+	History       admin.History        // nil = no endpoints for it
+	Lookups       onced.Lookups        // nil = no endpoints for them
+	Guards        onced.Guards         // nil = no endpoint for it
+	Eraser        onced.Eraser         // nil = no endpoints for it
+	Transfer      admin.Transfer       // nil = no endpoints for imports and exports
+	Routes        routelist.RouteTable // nil = no endpoints for routes and gaps
+	Reporter      reports.Reporter     // nil = no endpoint for reports
+	Tokens        admin.APITokens      // nil = no endpoints for them
+	Metrics       *metrics.Metrics     // nil = none
+	Tracer        tracehook.Tracer     // nil = none
+	Logger        *slog.Logger         // nil = none
 
 	// MaxRequestBytes limits the body of a call that does not store a response.
 	MaxRequestBytes int64

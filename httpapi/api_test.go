@@ -17,8 +17,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/metrics"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/routelist"
 )
 
 const at onced.Instant = 1_700_000_000_000 // 2023-11-14T22:13:20Z
@@ -70,36 +73,36 @@ func (s *scripted) List(ctx context.Context, r onced.ListRequest) (onced.ListRes
 func (s *scripted) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
 	return s.page, s.ask(ctx, r)
 }
-func (s *scripted) Search(ctx context.Context, r onced.SearchRequest) (onced.SearchResult, error) {
-	return onced.SearchResult{ListResult: s.page, HashedScope: "form:a form:b"}, s.ask(ctx, r)
+func (s *scripted) Search(ctx context.Context, r admin.SearchRequest) (admin.SearchResult, error) {
+	return admin.SearchResult{ListResult: s.page, HashedScope: "form:a form:b"}, s.ask(ctx, r)
 }
-func (s *scripted) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) error {
+func (s *scripted) ResolveMarker(ctx context.Context, r redistable.ResolveMarkerRequest) error {
 	return s.ask(ctx, r)
 }
 
-func (s *scripted) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
-	return []onced.ImportOutcome{onced.ImportAdded}, s.ask(ctx, r)
+func (s *scripted) Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error) {
+	return []admin.ImportOutcome{admin.ImportAdded}, s.ask(ctx, r)
 }
-func (s *scripted) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
-	item := onced.Item{ID: plainID, State: onced.StateCompleted, Fingerprint: new("f"), CreatedAt: at, Response: completed.Response}
-	return onced.ExportResult{Items: []onced.Item{item}}, s.ask(ctx, cursor)
+func (s *scripted) Export(ctx context.Context, cursor string) (admin.ExportResult, error) {
+	item := admin.Item{ID: plainID, State: onced.StateCompleted, Fingerprint: new("f"), CreatedAt: at, Response: completed.Response}
+	return admin.ExportResult{Items: []admin.Item{item}}, s.ask(ctx, cursor)
 }
 
-func (s *scripted) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, error) {
-	history := onced.KeyHistory{Replays: onced.Replays{Count: 3, LastAt: at + 1, Since: at, Complete: true}, Decisions: []onced.Decision{decision}}
+func (s *scripted) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, error) {
+	history := admin.KeyHistory{Replays: admin.Replays{Count: 3, LastAt: at + 1, Since: at, Complete: true}, Decisions: []admin.Decision{decision}}
 	return history, s.ask(ctx, id)
 }
-func (s *scripted) ListDecisions(ctx context.Context, r onced.ListDecisionsRequest) (onced.ListDecisionsResult, error) {
-	return onced.ListDecisionsResult{Decisions: []onced.Decision{decision}, NextCursor: "7"}, s.ask(ctx, r)
+func (s *scripted) ListDecisions(ctx context.Context, r admin.ListDecisionsRequest) (admin.ListDecisionsResult, error) {
+	return admin.ListDecisionsResult{Decisions: []admin.Decision{decision}, NextCursor: "7"}, s.ask(ctx, r)
 }
 
 // fixed is a Cluster with a fixed status.
 type fixed struct {
-	status onced.ClusterStatus
+	status admin.ClusterStatus
 	err    error
 }
 
-func (f fixed) Status(context.Context) onced.ClusterStatus { return f.status }
+func (f fixed) Status(context.Context) admin.ClusterStatus { return f.status }
 func (f fixed) Ready() error                               { return f.err }
 func (f fixed) Role() string                               { return f.status.Role }
 
@@ -120,15 +123,15 @@ func do(cfg Config, method, target, body string, headers ...string) *httptest.Re
 }
 
 func config(k onced.Keeper) Config {
-	markers, _ := k.(onced.Markers)
-	searcher, _ := k.(onced.Searcher)
-	history, _ := k.(onced.History)
-	transfer, _ := k.(onced.Transfer)
-	routes, _ := k.(onced.RouteTable)
+	markers, _ := k.(redistable.Markers)
+	searcher, _ := k.(admin.Searcher)
+	history, _ := k.(admin.History)
+	transfer, _ := k.(admin.Transfer)
+	routes, _ := k.(routelist.RouteTable)
 	lookups, _ := k.(onced.Lookups)
 	guards, _ := k.(onced.Guards)
 	eraser, _ := k.(onced.Eraser)
-	apiTokens, _ := k.(onced.APITokens)
+	apiTokens, _ := k.(admin.APITokens)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
 	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
 }
@@ -139,7 +142,7 @@ var (
 	running   = onced.Record{ID: plainID, State: onced.StateInProgress, Fingerprint: "f", Attempt: 1, Token: 6, Owner: "o", Lease: 30 * time.Second, CreatedAt: at, LeaseExpiresAt: at + 30_000}
 	completed = onced.Record{ID: plainID, State: onced.StateCompleted, Fingerprint: "f", Attempt: 1, Token: 6, Owner: "o", CreatedAt: at, CompletedAt: at, ExpiresAt: at + 1,
 		Response: &onced.Response{Status: 201, Body: []byte("hi")}}
-	decision = onced.Decision{ID: scopedID, At: at, Who: "alice", Action: "completed", Reason: "found", Route: "POST /a", Request: "POST /a?", Attempt: 2}
+	decision = admin.Decision{ID: scopedID, At: at, Who: "alice", Action: "completed", Reason: "found", Route: "POST /a", Request: "POST /a?", Attempt: 2}
 )
 
 const (
@@ -194,19 +197,19 @@ func TestCalls(t *testing.T) {
 		{"list markers", &scripted{page: onced.ListResult{Records: []onced.Record{completed}}}, "GET", "/v1/redis/markers?scope=s&prefix=%2500", "", nil,
 			onced.ListRequest{Tenant: "default", Scope: &scope, Prefix: "%00", Limit: 100}, 200, `{"records":[` + recordBody + `}],"next_cursor":""}`},
 		{"resolve a marker as completed", &scripted{}, "POST", "/v1/redis/markers", `{"scope":"s","key":"k%00","token":6,"outcome":"completed","value":"","reason":"seen"}`, other,
-			onced.ResolveMarkerRequest{ID: onced.ID{Tenant: "acme", Scope: "s", Key: "k%00"}, Token: 6, Value: new(string), Who: "anonymous", Reason: "seen"}, 204, ""},
+			redistable.ResolveMarkerRequest{ID: onced.ID{Tenant: "acme", Scope: "s", Key: "k%00"}, Token: 6, Value: new(string), Who: "anonymous", Reason: "seen"}, 204, ""},
 		{"resolve a marker as released", &scripted{}, "POST", "/v1/redis/markers", `{"scope":"s","key":"","token":6,"outcome":"released","reason":"never sent"}`, nil,
-			onced.ResolveMarkerRequest{ID: onced.ID{Tenant: "default", Scope: "s"}, Token: 6, Who: "anonymous", Reason: "never sent"}, 204, ""},
+			redistable.ResolveMarkerRequest{ID: onced.ID{Tenant: "default", Scope: "s"}, Token: 6, Who: "anonymous", Reason: "never sent"}, 204, ""},
 		{"forget", &scripted{}, "DELETE", "/v1/keys/k", "", nil, onced.ForgetRequest{ID: plainID, Who: "anonymous"}, 204, ""},
 		{"forget by force", &scripted{}, "DELETE", "/v1/keys/k?force=true&reason=asked", "", nil, onced.ForgetRequest{ID: plainID, Force: true, Who: "anonymous", Reason: "asked"}, 204, ""},
 		{"history", &scripted{}, "GET", "/v1/keys/a%2Fb%20c/history?scope=POST+/a%20b", "", other, scopedID, 200, replaysBody + `,"decisions":[` + decisionBody + `]}`},
-		{"decisions", &scripted{}, "GET", "/v1/decisions?limit=5&cursor=8", "", other, onced.ListDecisionsRequest{Tenant: "acme", Limit: 5, Cursor: "8"}, 200,
+		{"decisions", &scripted{}, "GET", "/v1/decisions?limit=5&cursor=8", "", other, admin.ListDecisionsRequest{Tenant: "acme", Limit: 5, Cursor: "8"}, 200,
 			`{"decisions":[` + decisionBody + `],"next_cursor":"7"}`},
-		{"search", &scripted{}, "GET", "/v1/search?id=%C3%A9+1&limit=5&cursor=8", "", other, onced.SearchRequest{ID: "é 1", Tenant: "acme", Limit: 5, Cursor: "8"}, 200,
+		{"search", &scripted{}, "GET", "/v1/search?id=%C3%A9+1&limit=5&cursor=8", "", other, admin.SearchRequest{ID: "é 1", Tenant: "acme", Limit: 5, Cursor: "8"}, 200,
 			`{"records":[],"next_cursor":"","hashed_scope":"form:a form:b"}`},
-		{"decisions about another ID", &scripted{}, "GET", "/v1/decisions?id=other", "", other, onced.ListDecisionsRequest{Tenant: "acme", Limit: 100}, 200,
+		{"decisions about another ID", &scripted{}, "GET", "/v1/decisions?id=other", "", other, admin.ListDecisionsRequest{Tenant: "acme", Limit: 100}, 200,
 			`{"decisions":[],"next_cursor":"7"}`},
-		{"decisions of all tenants", &scripted{}, "GET", "/v1/decisions?all_tenants=true", "", other, onced.ListDecisionsRequest{AllTenants: true, Limit: 100}, 200, ""},
+		{"decisions of all tenants", &scripted{}, "GET", "/v1/decisions?all_tenants=true", "", other, admin.ListDecisionsRequest{AllTenants: true, Limit: 100}, 200, ""},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -610,8 +613,8 @@ func TestCluster(t *testing.T) {
 	if w := do(cfg, "GET", "/v1/cluster", ""); w.Body.String() != `{"cluster_id":"","node_id":"","role":"","leader":"","term":0,"members":[],"commit_index":0,"applied_index":0,"last_snapshot_index":0,"health":"degraded","problems":["`+noLeader+`"]}` {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	cfg.Cluster = fixed{status: onced.ClusterStatus{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Term: 3, Members: []onced.Member{{ID: "n1", Address: "h:1", Voter: true, Role: "leader"}}, CommitIndex: 9, AppliedIndex: 8, LastSnapshotIndex: 7,
-		UnknownKeys: []onced.UnknownKeys{{Route: onced.MarkerRoute, Count: 2, Since: 1500}}, Hints: []string{"so"}}}
+	cfg.Cluster = fixed{status: admin.ClusterStatus{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Term: 3, Members: []admin.Member{{ID: "n1", Address: "h:1", Voter: true, Role: "leader"}}, CommitIndex: 9, AppliedIndex: 8, LastSnapshotIndex: 7,
+		UnknownKeys: []admin.UnknownKeys{{Route: redistable.MarkerRoute, Count: 2, Since: 1500}}, Hints: []string{"so"}}}
 	want := `{"cluster_id":"c","node_id":"n1","role":"leader","leader":"n1","term":3,"members":[{"id":"n1","address":"h:1","voter":true,"role":"leader"}],"commit_index":9,"applied_index":8,"last_snapshot_index":7,"health":"healthy","problems":[],"unknown_keys":[{"route":"redis","count":2,"since":"1970-01-01T00:00:01.500Z"}],"hints":["so"]}`
 	if w := do(cfg, "GET", "/v1/cluster", ""); w.Code != 200 || w.Body.String() != want {
 		t.Errorf("%d %s", w.Code, w.Body)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -49,7 +51,7 @@ func (c Caller) visible(records []onced.Record) []onced.Record {
 	for i := range records {
 		records[i].Fingerprint, records[i].Owner = "", ""
 	}
-	return slices.DeleteFunc(records, func(r onced.Record) bool { return r.Scope == onced.InternalScope })
+	return slices.DeleteFunc(records, func(r onced.Record) bool { return r.Scope == stored.InternalScope })
 }
 
 // requireAllTenants returns a problem unless the caller may name every tenant.
@@ -117,7 +119,7 @@ func requestedTenant(r *http.Request) (string, error) {
 // TokenAuth identifies callers by the tokens of a tokens file and of the cluster. It is safe for concurrent use.
 type TokenAuth struct {
 	table   atomic.Pointer[tokens.Table]
-	cluster onced.APITokens // nil = only the file
+	cluster admin.APITokens // nil = only the file
 }
 
 // NewTokenAuth returns an Authenticator for the tokens in table.
@@ -128,7 +130,7 @@ func NewTokenAuth(table *tokens.Table) *TokenAuth {
 }
 
 // UseCluster also accepts the tokens that the cluster stores. Call it before the first request.
-func (a *TokenAuth) UseCluster(cluster onced.APITokens) { a.cluster = cluster }
+func (a *TokenAuth) UseCluster(cluster admin.APITokens) { a.cluster = cluster }
 
 // Use replaces the tokens of the file.
 func (a *TokenAuth) Use(table *tokens.Table) { a.table.Store(table) }
@@ -166,8 +168,8 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 		switch t, err := a.cluster.FindAPIToken(ctx, tokens.Digest(token)); {
 		case err != nil:
 			return Caller{}, err
-		case t != nil && t.State != onced.APITokenActive:
-			return Caller{Name: t.Name, suspended: t.State == onced.APITokenSuspended}, refuseToken(t)
+		case t != nil && t.State != admin.APITokenActive:
+			return Caller{Name: t.Name, suspended: t.State == admin.APITokenSuspended}, refuseToken(t)
 		case t != nil:
 			entry, expiresAt, known = tokens.CredentialOf(*t), t.ExpiresAt, true
 		}
@@ -189,11 +191,11 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 
 // refuseToken returns the problem for a token that is not active. That of a suspended one is temporary, so that holders keep
 // trying to complete their operations until an operator confirms it.
-func refuseToken(t *onced.APIToken) error {
+func refuseToken(t *admin.APIToken) error {
 	switch t.State {
-	case onced.APITokenSuspended:
+	case admin.APITokenSuspended:
 		return onced.Problemf(onced.CodeUnavailable, "the token is suspended after a restore or a recovery, until an administrator runs onced token confirm")
-	case onced.APITokenExpired:
+	case admin.APITokenExpired:
 		return onced.Problemf(onced.CodeUnauthenticated, "the token expired at %s", t.ExpiresAt.Time().UTC().Format(time.RFC3339))
 	}
 	return onced.Problemf(onced.CodeUnauthenticated, "the token was revoked")

@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
@@ -23,7 +24,7 @@ import (
 // Cluster describes the node's cluster.
 type Cluster interface {
 	// Status returns the cluster as this node sees it. It returns within about a second.
-	Status(context.Context) onced.ClusterStatus
+	Status(context.Context) admin.ClusterStatus
 	// Ready returns nil if the node can process requests, and otherwise an error with the reason. It does not block.
 	Ready() error
 	// Role returns "leader" if the node serves as the leader, and "follower" if another node does. It returns "" if the
@@ -31,26 +32,26 @@ type Cluster interface {
 	Role() string
 }
 
-// Admin changes and backs up the cluster. Its errors are *onced.Problem and *onced.MembershipError.
+// Admin changes and backs up the cluster. Its errors are *onced.Problem and *admin.MembershipError.
 type Admin interface {
 	// AddMember adds a node. It does nothing if the node already is a member at this address.
-	AddMember(ctx context.Context, id, address string) (onced.Member, error)
+	AddMember(ctx context.Context, id, address string) (admin.Member, error)
 	// RemoveMember removes a node. Unless force is set, it fails if the remaining nodes have no majority.
 	RemoveMember(ctx context.Context, id string, force bool) error
 	// Diagnose measures all members that respond. It returns within 5 seconds.
-	Diagnose(context.Context) onced.Diagnosis
+	Diagnose(context.Context) admin.Diagnosis
 	// Backup returns a copy of the table. If stale is set, it copies the node's own table, which can be out of date.
-	Backup(ctx context.Context, stale bool) (*onced.Backup, error)
+	Backup(ctx context.Context, stale bool) (*admin.Backup, error)
 }
 
 func (c *call) cluster() error {
 	return c.replyJSON(visibleTo(c.caller, c.clusterStatus(c.r.Context())))
 }
 
-func (a *api) clusterStatus(ctx context.Context) onced.ClusterStatus {
+func (a *api) clusterStatus(ctx context.Context) admin.ClusterStatus {
 	status := a.Cluster.Status(ctx)
 	if status.Members == nil {
-		status.Members = []onced.Member{}
+		status.Members = []admin.Member{}
 	}
 	sumReports(&status)
 	status.Assess(time.Now())
@@ -132,7 +133,7 @@ func (c *call) removeMember() error {
 
 // failMembership sends a MembershipError, which has its own status. It returns any other error.
 func (c *call) failMembership(err error) error {
-	var rejected *onced.MembershipError
+	var rejected *admin.MembershipError
 	if !errors.As(err, &rejected) {
 		return err
 	}
@@ -142,7 +143,7 @@ func (c *call) failMembership(err error) error {
 }
 
 func (c *call) auditMember(action string, err error, id string, attrs ...slog.Attr) {
-	var rejected *onced.MembershipError
+	var rejected *admin.MembershipError
 	if errors.As(err, &rejected) {
 		err = onced.Problemf(onced.CodeInvalidRequest, "%s", rejected.Detail)
 		attrs = append(attrs, slog.String("detail", rejected.Detail))

@@ -13,47 +13,48 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
 )
 
-// admin is an Admin with fixed results. It stores the last call.
-type admin struct {
+// fakeAdmin is an Admin with fixed results. It stores the last call.
+type fakeAdmin struct {
 	asked  string
-	member onced.Member
-	backup *onced.Backup
+	member admin.Member
+	backup *admin.Backup
 	err    error
 }
 
-func (a *admin) Diagnose(context.Context) onced.Diagnosis {
+func (a *fakeAdmin) Diagnose(context.Context) admin.Diagnosis {
 	a.asked = "diagnose"
-	return onced.Diagnosis{Nodes: []onced.NodeDiagnosis{{
-		NodeID: "n1", Disk: onced.DiskDiagnosis{Error: "full"}, Peers: []onced.PeerProbe{{ID: "n2", Error: "refused"}},
-		Certificates: []onced.Certificate{{IssuedAt: at, ExpiresAt: at}}, Settings: map[string]string{"request_timeout": "10s"},
+	return admin.Diagnosis{Nodes: []admin.NodeDiagnosis{{
+		NodeID: "n1", Disk: admin.DiskDiagnosis{Error: "full"}, Peers: []admin.PeerProbe{{ID: "n2", Error: "refused"}},
+		Certificates: []admin.Certificate{{IssuedAt: at, ExpiresAt: at}}, Settings: map[string]string{"request_timeout": "10s"},
 	}}}
 }
 
-func (a *admin) CompareTables(_ context.Context, cursor string) (replicas.Page, error) {
+func (a *fakeAdmin) CompareTables(_ context.Context, cursor string) (replicas.Page, error) {
 	a.asked = "compare " + cursor
 	lost := replicas.Difference{Tenant: "t", Key: "k", Holds: map[string]string{"n1": "missing", "n2": "completed 0a1b2c3d"}}
 	return replicas.Page{Nodes: []string{"n1", "n2"}, LeftOut: []string{"n3"}, Differences: []replicas.Difference{lost}, NextCursor: "c"}, a.err
 }
 
-func (a *admin) ClearIncident(context.Context) (string, error) {
+func (a *fakeAdmin) ClearIncident(context.Context) (string, error) {
 	a.asked = "clear"
 	return "the tables differed", a.err
 }
 
-func (a *admin) AddMember(_ context.Context, id, addr string) (onced.Member, error) {
+func (a *fakeAdmin) AddMember(_ context.Context, id, addr string) (admin.Member, error) {
 	a.asked = fmt.Sprintf("add %s %s", id, addr)
 	return a.member, a.err
 }
 
-func (a *admin) RemoveMember(_ context.Context, id string, force bool) error {
+func (a *fakeAdmin) RemoveMember(_ context.Context, id string, force bool) error {
 	a.asked = fmt.Sprintf("remove %s %t", id, force)
 	return a.err
 }
 
-func (a *admin) Backup(_ context.Context, stale bool) (*onced.Backup, error) {
+func (a *fakeAdmin) Backup(_ context.Context, stale bool) (*admin.Backup, error) {
 	a.asked = fmt.Sprintf("backup %t", stale)
 	return a.backup, a.err
 }
@@ -61,8 +62,8 @@ func (a *admin) Backup(_ context.Context, stale bool) (*onced.Backup, error) {
 // TestMemberCalls verifies each result of the calls that change the membership.
 func TestMemberCalls(t *testing.T) {
 	const members = "/v1/cluster/members"
-	refused := onced.MembershipErrorf(http.StatusConflict, "it would harm")
-	unknown := onced.MembershipErrorf(http.StatusNotFound, "n9 is no member")
+	refused := admin.MembershipErrorf(http.StatusConflict, "it would harm")
+	unknown := admin.MembershipErrorf(http.StatusNotFound, "n9 is no member")
 	for name, tc := range map[string]struct {
 		method, target, body string
 		err                  error
@@ -86,7 +87,7 @@ func TestMemberCalls(t *testing.T) {
 		"a list":             {"GET", members, "", nil, 405, "", "POST"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := &admin{member: onced.Member{ID: "n4", Address: "h:1", Role: "learner"}, err: tc.err}
+			a := &fakeAdmin{member: admin.Member{ID: "n4", Address: "h:1", Role: "learner"}, err: tc.err}
 			cfg := config(&scripted{})
 			cfg.Admin = a
 			w := do(cfg, tc.method, tc.target, tc.body)
@@ -103,11 +104,11 @@ func TestAdminAudit(t *testing.T) {
 	for target, method := range map[string]string{
 		"/v1/cluster/members": "POST", "/v1/cluster/members/n4?reason=dead": "DELETE", "/v1/backup": "GET",
 	} {
-		for _, err := range []error{nil, onced.MembershipErrorf(409, "no majority"), onced.Problemf(onced.CodeUnavailable, "no leader")} {
+		for _, err := range []error{nil, admin.MembershipErrorf(409, "no majority"), onced.Problemf(onced.CodeUnavailable, "no leader")} {
 			var log bytes.Buffer
 			cfg := config(&scripted{})
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			cfg.Admin = &admin{err: err, backup: backupOf("all", 3)}
+			cfg.Admin = &fakeAdmin{err: err, backup: backupOf("all", 3)}
 			do(cfg, method, target, `{"id":"n4","address":"h:1"}`)
 			if n := strings.Count(log.String(), "msg=audit"); n != 1 {
 				t.Errorf("%s %s: %d lines: %s", method, target, n, &log)
@@ -119,23 +120,23 @@ func TestAdminAudit(t *testing.T) {
 	}
 }
 
-func backupOf(content string, size int64) *onced.Backup {
-	return &onced.Backup{ReadCloser: io.NopCloser(strings.NewReader(content)), Size: size, Index: 7, ClusterID: "c"}
+func backupOf(content string, size int64) *admin.Backup {
+	return &admin.Backup{ReadCloser: io.NopCloser(strings.NewReader(content)), Size: size, Index: 7, ClusterID: "c"}
 }
 
 // TestBackup verifies that an incomplete backup breaks the connection.
 func TestBackup(t *testing.T) {
 	content := strings.Repeat("0123456789", 100_000)
 	for name, tc := range map[string]struct {
-		backup *onced.Backup
+		backup *admin.Backup
 		whole  bool
 	}{
 		"whole":     {backupOf(content, int64(len(content))), true},
 		"too short": {backupOf(content, int64(len(content))+1), false},
-		"broken":    {&onced.Backup{ReadCloser: io.NopCloser(io.MultiReader(strings.NewReader(content), failing{})), Size: int64(len(content)) + 5}, false},
+		"broken":    {&admin.Backup{ReadCloser: io.NopCloser(io.MultiReader(strings.NewReader(content), failing{})), Size: int64(len(content)) + 5}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := &admin{backup: tc.backup}
+			a := &fakeAdmin{backup: tc.backup}
 			cfg := config(&scripted{})
 			cfg.Admin = a
 			server := httptest.NewServer(New(cfg))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/watch"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -74,10 +75,10 @@ func (p *poll) run(ctx context.Context, a *api) {
 		status := a.clusterStatus(ctx)
 		notices := status.Notices
 		if notices == nil {
-			notices = []onced.Notice{}
+			notices = []admin.Notice{}
 		}
 		p.messages.Set(messages{
-			round, message("cluster", status), message("notices", map[string][]onced.Notice{"notices": notices}),
+			round, message("cluster", status), message("notices", map[string][]admin.Notice{"notices": notices}),
 			message("cluster", withoutTenants(status)), message("cluster", healthOnly(status)),
 		})
 		select {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -22,11 +23,11 @@ import (
 type changing struct {
 	fixed
 	term    atomic.Uint64
-	notices atomic.Pointer[[]onced.Notice]
+	notices atomic.Pointer[[]admin.Notice]
 }
 
-func (c *changing) Status(context.Context) onced.ClusterStatus {
-	status := onced.ClusterStatus{Term: c.term.Add(1)}
+func (c *changing) Status(context.Context) admin.ClusterStatus {
+	status := admin.ClusterStatus{Term: c.term.Add(1)}
 	if notices := c.notices.Load(); notices != nil {
 		status.Notices = *notices
 	}
@@ -96,7 +97,7 @@ func TestEvents(t *testing.T) {
 		second := follow(t, l, client)
 		second.want("cluster 1", "cluster 2")
 		first.want("cluster 2")
-		cluster.notices.Store(&[]onced.Notice{{At: 1, Node: "n1", Level: "warn", Text: "so", Times: 2}})
+		cluster.notices.Store(&[]admin.Notice{{At: 1, Node: "n1", Level: "warn", Text: "so", Times: 2}})
 		first.want("cluster 3", one, "cluster 4")
 		second.want("cluster 3", "cluster 4")
 		_ = second.conn.Close()

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/protect"
@@ -152,8 +153,8 @@ func (c *call) renew() error {
 }
 
 func (c *call) get() error {
-	if c.caller.onlyReads() && c.id.Scope == onced.InternalScope {
-		return onced.Problemf(onced.CodeForbidden, "the role support cannot read the scope %s", onced.InternalScope)
+	if c.caller.onlyReads() && c.id.Scope == stored.InternalScope {
+		return onced.Problemf(onced.CodeForbidden, "the role support cannot read the scope %s", stored.InternalScope)
 	}
 	wait, err := c.params.wait()
 	if err != nil {
@@ -322,7 +323,7 @@ func (c *call) history() error {
 }
 
 func (c *call) listDecisions() error {
-	r := onced.ListDecisionsRequest{Cursor: c.params["cursor"]}
+	r := admin.ListDecisionsRequest{Cursor: c.params["cursor"]}
 	var err error
 	if r.Tenant, r.AllTenants, err = c.listedTenant(); err != nil {
 		return err
@@ -331,7 +332,7 @@ func (c *call) listDecisions() error {
 		return err
 	}
 	id, filtered := c.params["id"]
-	if err := onced.CheckSearchID(id); filtered && err != nil {
+	if err := admin.CheckSearchID(id); filtered && err != nil {
 		return err
 	}
 	ctx, cancel := c.context(0, false)
@@ -342,7 +343,7 @@ func (c *call) listDecisions() error {
 	}
 	if filtered {
 		matcher := stored.NewIDMatcher(id)
-		page.Decisions = slices.DeleteFunc(page.Decisions, func(d onced.Decision) bool { return !matcher.Matches(d.ID) })
+		page.Decisions = slices.DeleteFunc(page.Decisions, func(d admin.Decision) bool { return !matcher.Matches(d.ID) })
 	}
 	c.reply(http.StatusOK, "ok", wire.EncodeDecisions(page))
 	return nil

@@ -10,13 +10,14 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
 // memberOf is a node of a cluster with three members, or of none.
 type memberOf string
 
-func (memberOf) Status(context.Context) onced.ClusterStatus { return onced.ClusterStatus{} }
+func (memberOf) Status(context.Context) admin.ClusterStatus { return admin.ClusterStatus{} }
 func (memberOf) Ready() error                               { return nil }
 func (memberOf) Role() string                               { return "" }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/testenv"
@@ -235,7 +236,7 @@ func fitting(operation string) *scripted {
 // whole returns a configuration with all calls. err is the error of its Admin.
 func whole(k onced.Keeper, err error) Config {
 	cfg := config(k)
-	cfg.Admin = &admin{member: onced.Member{ID: "n4", Address: "10.0.0.4:8481", Role: "learner"}, backup: backupOf("all", 3), err: err}
+	cfg.Admin = &fakeAdmin{member: admin.Member{ID: "n4", Address: "10.0.0.4:8481", Role: "learner"}, backup: backupOf("all", 3), err: err}
 	return cfg
 }
 
@@ -298,12 +299,12 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 	keeper := fitting(o.id)
 	cfg := secured(ring, keeper, false)
 	cfg.Admin = whole(keeper, nil).Admin
-	info := onced.MemberInfo{Version: "v1", API: "http://h:2", StartedAt: at, DiskFreeBytes: 2, DiskMinBytes: 1, Certificates: []onced.Certificate{{Name: "http_tls_cert", IssuedAt: at, ExpiresAt: at}},
-		Backup:     &onced.BackupStatus{IntervalMs: 1, NewestAt: at, RunningSince: at, Error: "so"},
-		Encryption: &onced.MemberEncryption{Keys: []string{"a"}, InUse: []string{""}, Backups: []onced.BackupsFor{{Key: "b", Location: "/b", Count: 1, Newest: "n"}}},
-		Traffic:    &onced.Traffic{WriteLatency: []onced.LatencyBucket{{LeMs: 0.5, Count: 1}}}}
-	cfg.Cluster = fixed{status: onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Address: "h:1", Voter: true, Role: "leader", AppliedIndex: 1, NotReady: "so", MemberInfo: info}},
-		UnknownKeys: []onced.UnknownKeys{{Route: "POST /pay", Count: 2, Since: 1500}}, Hints: []string{"so"}}}
+	info := admin.MemberInfo{Version: "v1", API: "http://h:2", StartedAt: at, DiskFreeBytes: 2, DiskMinBytes: 1, Certificates: []admin.Certificate{{Name: "http_tls_cert", IssuedAt: at, ExpiresAt: at}},
+		Backup:     &admin.BackupStatus{IntervalMs: 1, NewestAt: at, RunningSince: at, Error: "so"},
+		Encryption: &admin.MemberEncryption{Keys: []string{"a"}, InUse: []string{""}, Backups: []admin.BackupsFor{{Key: "b", Location: "/b", Count: 1, Newest: "n"}}},
+		Traffic:    &admin.Traffic{WriteLatency: []admin.LatencyBucket{{LeMs: 0.5, Count: 1}}}}
+	cfg.Cluster = fixed{status: admin.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []admin.Member{{ID: "n1", Address: "h:1", Voter: true, Role: "leader", AppliedIndex: 1, NotReady: "so", MemberInfo: info}},
+		UnknownKeys: []admin.UnknownKeys{{Route: "POST /pay", Count: 2, Since: 1500}}, Hints: []string{"so"}}}
 	headers := []string{"Authorization", "Bearer " + all}
 	if o.id == "events" && code == "" { // The stream ends when the token is revoked, here before the first event.
 		valid, n := cfg.Authenticator, 0
@@ -346,7 +347,7 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 		}
 		if refused, err := strconv.Atoi(status); err == nil && refused > 400 && o.restricted { // what the cluster refuses has a status of its own
 			o.params = o.params[:len(o.params)-1]
-			cfg.Admin = whole(keeper, onced.MembershipErrorf(refused, "so")).Admin
+			cfg.Admin = whole(keeper, admin.MembershipErrorf(refused, "so")).Admin
 		}
 	case onced.CodeRequestTooLarge:
 		body = strings.Repeat(" ", maxBatchBytes+1)

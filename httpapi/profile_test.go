@@ -15,7 +15,7 @@ import (
 
 func profiled() Config {
 	cfg := config(&scripted{})
-	cfg.Admin = &admin{}
+	cfg.Admin = &fakeAdmin{}
 	return cfg
 }
 

@@ -14,7 +14,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/stored"
 )
 
 // walk sends random requests to the real state machine.
@@ -59,7 +61,7 @@ func (w *walk) request() (method, path, body string) {
 // stepRequest is like request, for one operation and its step, which has a lookup.
 func (w *walk) stepRequest() (method, path, body string) {
 	const operation, scope = "/v1/keys/a", "?scope=" + onced.StepScope
-	step := "/v1/keys/" + string(onced.StepKey(onced.StepSeed(onced.ID{Tenant: DefaultTenant, Key: "a"}, ""), "pay"))
+	step := "/v1/keys/" + string(stored.StepKey(stored.StepSeed(onced.ID{Tenant: DefaultTenant, Key: "a"}, ""), "pay"))
 	const response = `"response":{"status":200}`
 	switch w.chance.IntN(8) {
 	case 0:
@@ -103,7 +105,7 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 		if i%5_000 == 0 || i == 6_000 { // The steps and the guards get an empty table.
 			keeper := fsmtest.NewKeeper(func() onced.Instant { return w.now })
 			cfg := config(intake.LimitedKeeper(keeper, intake.LimitsConfig{MaxKeys: 2}))
-			cfg.Cluster, cfg.Lookups, cfg.Guards = fixed{status: onced.ClusterStatus{Role: "leader"}}, keeper, keeper
+			cfg.Cluster, cfg.Lookups, cfg.Guards = fixed{status: admin.ClusterStatus{Role: "leader"}}, keeper, keeper
 			w.handler = New(cfg)
 		}
 		request := w.request

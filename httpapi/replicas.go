@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/internal/tokens"
 )
 

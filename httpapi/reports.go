@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"slices"
+
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
-	"slices"
 )
 
 func (c *call) report() error {
@@ -17,7 +19,7 @@ func (c *call) report() error {
 	if err != nil {
 		return err
 	}
-	degrades := func(w onced.Warning) bool { return w.Kind == reports.NodeCertificate }
+	degrades := func(w reports.Warning) bool { return w.Kind == reports.NodeCertificate }
 	if r.FailedReload != "" || slices.ContainsFunc(r.Warnings, degrades) {
 		if err := c.caller.require(tokens.MayChooseTenant); err != nil {
 			return err
@@ -33,14 +35,14 @@ func (c *call) report() error {
 // warnOfLostResult adds a warning to the status if a step that cannot be repeated was completed without its result. response can be nil.
 func (c *call) warnOfLostResult(record onced.Record, response *onced.Response) {
 	if record.Step != nil && record.OnLapse == onced.Hold && response != nil && response.BodyOmitted && c.Reporter != nil {
-		warning := onced.Warning{Kind: reports.LostResult, Subject: record.Step.Name}
-		_ = c.Reporter.Report(c.r.Context(), onced.Report{Warnings: []onced.Warning{warning}}) // The step is stored in any case.
+		warning := reports.Warning{Kind: reports.LostResult, Subject: record.Step.Name}
+		_ = c.Reporter.Report(c.r.Context(), reports.Report{Warnings: []reports.Warning{warning}}) // The step is stored in any case.
 	}
 }
 
 // sumReports replaces the reports of the members by their sum.
-func sumReports(status *onced.ClusterStatus) {
-	var all []onced.Reported
+func sumReports(status *admin.ClusterStatus) {
+	var all []reports.Reported
 	for i := range status.Members {
 		if m := &status.Members[i]; m.Reported != nil {
 			all, m.Reported = append(all, *m.Reported), nil
@@ -50,7 +52,7 @@ func sumReports(status *onced.ClusterStatus) {
 }
 
 // visibleTo returns the part of the status that the caller may see.
-func visibleTo(caller Caller, status onced.ClusterStatus) onced.ClusterStatus {
+func visibleTo(caller Caller, status admin.ClusterStatus) admin.ClusterStatus {
 	switch {
 	case caller.limitedSupport():
 		return healthOnly(status)
@@ -61,7 +63,7 @@ func visibleTo(caller Caller, status onced.ClusterStatus) onced.ClusterStatus {
 }
 
 // withoutTenants removes the parts of a status that can name tenants or their customers.
-func withoutTenants(status onced.ClusterStatus) onced.ClusterStatus {
+func withoutTenants(status admin.ClusterStatus) admin.ClusterStatus {
 	status.UnknownGroups = nil // A reason can contain any text.
 	status.Unmatched, status.UnconfirmedOrders.Latest, status.Members = nil, nil, slices.Clone(status.Members)
 	for i := range status.Members {
@@ -72,14 +74,14 @@ func withoutTenants(status onced.ClusterStatus) onced.ClusterStatus {
 
 // healthOnly returns whether the cluster works, without routes, counts, or texts. It lists the fields that it keeps, so that
 // a new one stays hidden.
-func healthOnly(s onced.ClusterStatus) onced.ClusterStatus {
-	visible := onced.ClusterStatus{
+func healthOnly(s admin.ClusterStatus) admin.ClusterStatus {
+	visible := admin.ClusterStatus{
 		ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, Term: s.Term, Health: s.Health,
-		Members: []onced.Member{}, Problems: []string{},
+		Members: []admin.Member{}, Problems: []string{},
 	}
 	for _, m := range s.Members {
-		info := onced.MemberInfo{API: m.API}
-		visible.Members = append(visible.Members, onced.Member{ID: m.ID, Address: m.Address, Voter: m.Voter, Role: m.Role, MemberInfo: info})
+		info := admin.MemberInfo{API: m.API}
+		visible.Members = append(visible.Members, admin.Member{ID: m.ID, Address: m.Address, Voter: m.Voter, Role: m.Role, MemberInfo: info})
 	}
 	if len(s.Problems) > 0 {
 		visible.Problems = []string{"the cluster has a problem, which an operator can see"}

@@ -6,8 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/metrics"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 )
@@ -40,8 +41,8 @@ func TestMetricsHidePathsFromClients(t *testing.T) {
 	client, admin := ring.add("acme", tokens.RoleClient, ""), ring.add("acme", tokens.RoleAdmin, "")
 	cfg := secured(ring, &scripted{}, false)
 	cfg.Metrics = metrics.New(metrics.Options{Registry: registry})
-	registry.MustRegister(metrics.ReportedCounts(func() onced.Reported {
-		return onced.Reported{Unmatched: []onced.UnmatchedCount{{Request: "POST /globex", Count: 3}, {Request: "PUT /globex", Count: 4}}}
+	registry.MustRegister(metrics.ReportedCounts(func() reports.Reported {
+		return reports.Reported{Unmatched: []reports.UnmatchedCount{{Request: "POST /globex", Count: 3}, {Request: "PUT /globex", Count: 4}}}
 	}))
 	for token, want := range map[string]string{client: `onced_unmatched_total{request="hidden"} 7`, admin: `onced_unmatched_total{request="POST /globex"} 3`} {
 		body := do(cfg, "GET", "/metrics", "", "Authorization", "Bearer "+token).Body.String()
@@ -56,14 +57,14 @@ func TestClusterSumsReports(t *testing.T) {
 	ring := &keyring{t: t}
 	client, operator := ring.add("acme", tokens.RoleClient, ""), ring.add("acme", tokens.RoleOperator, "")
 	status := func() fixed {
-		member := onced.Member{MemberInfo: onced.MemberInfo{Reported: &onced.Reported{
-			Observed:  []onced.ObservedCount{{Route: "POST /a", Result: onced.ObservedReplayed, Count: 2}},
-			Observing: []string{"POST /a"}, Unmatched: []onced.UnmatchedCount{{Request: "POST /globex/pay", Count: 3}},
+		member := admin.Member{MemberInfo: admin.MemberInfo{Reported: &reports.Reported{
+			Observed:  []reports.ObservedCount{{Route: "POST /a", Result: reports.ObservedReplayed, Count: 2}},
+			Observing: []string{"POST /a"}, Unmatched: []reports.UnmatchedCount{{Request: "POST /globex/pay", Count: 3}},
 		}}}
-		port := onced.Member{MemberInfo: onced.MemberInfo{Redis: &onced.RedisReport{Refused: []onced.RefusedCommand{{Tenant: "initech"}}}}}
-		orders := onced.UnconfirmedOrders{Count: 1, Latest: []onced.UnconfirmedOrder{{Tenant: "hooli", Since: 1}}}
-		groups := []onced.UnknownGroup{{Reason: "umbrella"}}
-		return fixed{status: onced.ClusterStatus{UnknownGroups: groups, UnconfirmedOrders: orders, Members: []onced.Member{member, member, port}}}
+		port := admin.Member{MemberInfo: admin.MemberInfo{Redis: &redistable.RedisReport{Refused: []redistable.RefusedCommand{{Tenant: "initech"}}}}}
+		orders := admin.UnconfirmedOrders{Count: 1, Latest: []admin.UnconfirmedOrder{{Tenant: "hooli", Since: 1}}}
+		groups := []admin.UnknownGroup{{Reason: "umbrella"}}
+		return fixed{status: admin.ClusterStatus{UnknownGroups: groups, UnconfirmedOrders: orders, Members: []admin.Member{member, member, port}}}
 	}
 	const observed = `"observed":[{"route":"POST /a","result":"replayed","count":4}],"observing":["POST /a"]`
 	check := func(t *testing.T, token, body string) {
@@ -102,8 +103,8 @@ func TestStatusExplainsWarnings(t *testing.T) {
 	if w := do(cfg, "POST", "/v1/reports", `{"warnings":[{"kind":"pattern","subject":"POST /order/%s\u001b"}]}`); w.Code != 204 {
 		t.Fatalf("got %d %s", w.Code, w.Body)
 	}
-	member := onced.Member{MemberInfo: onced.MemberInfo{Reported: new(store.Recent())}}
-	cfg.Cluster = fixed{status: onced.ClusterStatus{Leader: "n1", Members: []onced.Member{member, member}}}
+	member := admin.Member{MemberInfo: admin.MemberInfo{Reported: new(store.Recent())}}
+	cfg.Cluster = fixed{status: admin.ClusterStatus{Leader: "n1", Members: []admin.Member{member, member}}}
 	body := do(cfg, "GET", "/v1/cluster", "").Body.String()
 	const want = `"warning: the middleware's pattern \"POST /order/%s\\x1b\" matches no route`
 	if strings.Count(body, want) != 1 || !strings.Contains(body, `"health":"healthy"`) {

@@ -11,6 +11,9 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -64,11 +67,11 @@ var calls = []struct{ name, method, path, body, roles string }{
 type everything struct {
 	Config
 	keeper *scripted
-	admin  *admin
+	admin  *fakeAdmin
 }
 
 func newEverything(ring *keyring) everything {
-	e := everything{keeper: &scripted{record: running, result: onced.ReserveResult{Record: running}}, admin: &admin{backup: backupOf("all", 3)}}
+	e := everything{keeper: &scripted{record: running, result: onced.ReserveResult{Record: running}}, admin: &fakeAdmin{backup: backupOf("all", 3)}}
 	e.Config = secured(ring, e.keeper, false)
 	e.Admin = e.admin
 	return e
@@ -190,14 +193,14 @@ func TestStatusOfLimitedSupport(t *testing.T) {
 	ring := &keyring{t: t}
 	limited, operator := ring.add("acme", tokens.RoleSupport, ""), ring.add("acme", tokens.RoleOperator, "")
 	e := newEverything(ring)
-	info := onced.MemberInfo{
-		Traffic: &onced.Traffic{Executed: 4711}, Findings: []onced.Finding{{Text: "globex"}},
-		Redis:    &onced.RedisReport{Refused: []onced.RefusedCommand{{Tenant: "globex"}}},
-		Reported: &onced.Reported{Unmatched: []onced.UnmatchedCount{{Request: "POST /globex", Count: 1}}},
+	info := admin.MemberInfo{
+		Traffic: &admin.Traffic{Executed: 4711}, Findings: []admin.Finding{{Text: "globex"}},
+		Redis:    &redistable.RedisReport{Refused: []redistable.RefusedCommand{{Tenant: "globex"}}},
+		Reported: &reports.Reported{Unmatched: []reports.UnmatchedCount{{Request: "POST /globex", Count: 1}}},
 	}
-	e.Cluster = fixed{status: onced.ClusterStatus{
-		NodeID: "n1", Members: []onced.Member{{ID: "n1", MemberInfo: info}}, Hints: []string{"globex"}, Notices: []onced.Notice{{Text: "globex"}},
-		UnknownKeys: []onced.UnknownKeys{{Route: "POST /globex", Count: 4711}},
+	e.Cluster = fixed{status: admin.ClusterStatus{
+		NodeID: "n1", Members: []admin.Member{{ID: "n1", MemberInfo: info}}, Hints: []string{"globex"}, Notices: []admin.Notice{{Text: "globex"}},
+		UnknownKeys: []admin.UnknownKeys{{Route: "POST /globex", Count: 4711}},
 	}}
 	for token, want := range map[string]bool{limited: false, operator: true} {
 		for _, path := range []string{"/v1/cluster", "/v1/events"} {

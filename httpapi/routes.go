@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -39,7 +40,7 @@ func (c *call) claimRoutes() error {
 }
 
 func (c *call) acceptRoutes() error {
-	var r onced.AcceptRequest
+	var r routelist.AcceptRequest
 	if err := c.decodePlain(&r); err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (c *call) acceptRoutes() error {
 	return c.replyPlain(wire.Accepted{Routes: accepted}, err)
 }
 
-// gapStarter is not part of onced.RouteTable, because a new method would break other implementations of that interface.
+// gapStarter is not part of routelist.RouteTable, because a new method would break other implementations of that interface.
 type gapStarter interface {
 	StartGaps(ctx context.Context, digests []string) error
 }

@@ -5,25 +5,26 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tokens"
 )
 
-var someRoute = onced.RouteState{
-	Route: onced.Route{Service: "s", Name: "POST /a", Match: "POST /a", Settings: []onced.RouteSetting{{Name: "scope", Value: "account"}}},
-	ID:    "d", Status: onced.RouteActive, Replaces: []string{"e"}, InUse: true, LiveUntil: at, SeenAt: at, RefusedAt: at, AcceptedAt: at, BusyUntil: at,
-	Gap: onced.Gap{Cause: onced.GapChange, Since: at, QuietAt: at, Until: at},
+var someRoute = routelist.RouteState{
+	Route: routelist.Route{Service: "s", Name: "POST /a", Match: "POST /a", Settings: []routelist.RouteSetting{{Name: "scope", Value: "account"}}},
+	ID:    "d", Status: routelist.RouteActive, Replaces: []string{"e"}, InUse: true, LiveUntil: at, SeenAt: at, RefusedAt: at, AcceptedAt: at, BusyUntil: at,
+	Gap: routelist.Gap{Cause: routelist.GapChange, Since: at, QuietAt: at, Until: at},
 }
 
-var someRoutes = onced.RouteList{Now: at, Checked: true, Routes: []onced.RouteState{someRoute}, Gap: someRoute.Gap}
+var someRoutes = routelist.RouteList{Now: at, Checked: true, Routes: []routelist.RouteState{someRoute}, Gap: someRoute.Gap}
 
-func (s *scripted) ListRoutes(ctx context.Context) (onced.RouteList, error) {
+func (s *scripted) ListRoutes(ctx context.Context) (routelist.RouteList, error) {
 	return someRoutes, s.ask(ctx, nil)
 }
-func (s *scripted) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (onced.RouteList, error) {
+func (s *scripted) ClaimRoutes(ctx context.Context, claims []routelist.RouteClaim) (routelist.RouteList, error) {
 	return someRoutes, s.ask(ctx, claims)
 }
-func (s *scripted) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced.Acceptance, error) {
-	return []onced.Acceptance{{Route: someRoute, Changes: []string{"scope"}, AtLeast: true}}, s.ask(ctx, r)
+func (s *scripted) AcceptRoutes(ctx context.Context, r routelist.AcceptRequest) ([]routelist.Acceptance, error) {
+	return []routelist.Acceptance{{Route: someRoute, Changes: []string{"scope"}, AtLeast: true}}, s.ask(ctx, r)
 }
 func (s *scripted) EndGaps(ctx context.Context, digests []string) error { return s.ask(ctx, digests) }
 

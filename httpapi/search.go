@@ -3,12 +3,12 @@ package httpapi
 import (
 	"net/http"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
 func (c *call) search() error {
-	r := onced.SearchRequest{ID: c.params["id"], Cursor: c.params["cursor"]}
+	r := admin.SearchRequest{ID: c.params["id"], Cursor: c.params["cursor"]}
 	if _, ok := c.params["scope"]; ok {
 		r.Scope = &c.id.Scope
 	}

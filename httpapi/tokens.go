@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
@@ -33,7 +34,7 @@ func (c *call) listTokens() error {
 }
 
 // changeTokens decodes the body, and calls change with the current tokens.
-func (c *call) changeTokens(body any, change func(context.Context, onced.APITokenList) error) error {
+func (c *call) changeTokens(body any, change func(context.Context, admin.APITokenList) error) error {
 	if err := c.decodePlain(body); err != nil {
 		return err
 	}
@@ -51,7 +52,7 @@ func (c *call) changeTokens(body any, change func(context.Context, onced.APIToke
 
 func (c *call) createToken() error {
 	var body wire.TokenCreate
-	return c.changeTokens(&body, func(ctx context.Context, list onced.APITokenList) error {
+	return c.changeTokens(&body, func(ctx context.Context, list admin.APITokenList) error {
 		secret := cmp.Or(body.Token, tokens.NewForCluster())
 		t, err := describeNewToken(body, secret, list.Now)
 		if err != nil {
@@ -69,8 +70,8 @@ func (c *call) createToken() error {
 		if slices.ContainsFunc(c.fileTokens(), func(f tokens.Credential) bool { return f.Name == t.Name }) {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token in the tokens file has the name %s; choose another one", t.Name)
 		}
-		var stored onced.APIToken
-		if list, err = c.Tokens.ChangeAPITokens(ctx, onced.APITokenChange{Who: c.caller.Name, Create: &t}); err == nil {
+		var stored admin.APIToken
+		if list, err = c.Tokens.ChangeAPITokens(ctx, admin.APITokenChange{Who: c.caller.Name, Create: &t}); err == nil {
 			stored, err = findCreated(list, t)
 		}
 		expires := "never"
@@ -90,9 +91,9 @@ func (c *call) createToken() error {
 }
 
 // describeNewToken validates a request for a token, and applies its defaults.
-func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (onced.APIToken, error) {
-	invalid := func(format string, args ...any) (onced.APIToken, error) {
-		return onced.APIToken{}, onced.Problemf(onced.CodeInvalidRequest, format, args...)
+func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (admin.APIToken, error) {
+	invalid := func(format string, args ...any) (admin.APIToken, error) {
+		return admin.APIToken{}, onced.Problemf(onced.CodeInvalidRequest, format, args...)
 	}
 	roles, err := tokens.ParseRoles(strings.Join(body.Roles, ","))
 	switch {
@@ -105,7 +106,7 @@ func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (
 			return invalid("only the roles %s take a default tenant; use --tenant instead", tokens.ReachAllTenants)
 		}
 		if err := onced.CheckTenant(body.DefaultTenant); err != nil {
-			return onced.APIToken{}, err
+			return admin.APIToken{}, err
 		}
 		body.Tenant = body.DefaultTenant
 	case body.Tenant != "":
@@ -119,7 +120,7 @@ func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (
 	if err := (tokens.Credential{Name: body.Name, Tenant: body.Tenant, Roles: roles}).Validate(); err != nil {
 		return invalid("%s", err)
 	}
-	t := onced.APIToken{Digest: tokens.Digest(secret), Name: body.Name, Tenant: body.Tenant, Roles: roles.Names()}
+	t := admin.APIToken{Digest: tokens.Digest(secret), Name: body.Name, Tenant: body.Tenant, Roles: roles.Names()}
 	if body.ExpiresIn != "" {
 		lifetime, err := usertext.ParseDuration(body.ExpiresIn)
 		if err != nil {
@@ -134,7 +135,7 @@ func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (
 }
 
 // checkGrant returns a problem if a token could do more than the caller's, or for longer.
-func (c *call) checkGrant(t onced.APIToken) error {
+func (c *call) checkGrant(t admin.APIToken) error {
 	own := tokens.Credential{Tenant: cmp.Or(c.caller.home, c.caller.Tenant), Roles: c.caller.Roles}
 	if c.caller.readsAllTenants {
 		own.Tenant = tokens.AllTenants
@@ -150,29 +151,29 @@ func (c *call) checkGrant(t onced.APIToken) error {
 }
 
 // findCreated returns the stored form of a new token, or why the cluster has refused it.
-func findCreated(list onced.APITokenList, t onced.APIToken) (onced.APIToken, error) {
-	i := slices.IndexFunc(list.Tokens, func(stored onced.APIToken) bool { return stored.Digest == t.Digest })
+func findCreated(list admin.APITokenList, t admin.APIToken) (admin.APIToken, error) {
+	i := slices.IndexFunc(list.Tokens, func(stored admin.APIToken) bool { return stored.Digest == t.Digest })
 	switch {
-	case i >= 0 && list.Tokens[i].State == onced.APITokenActive && tokens.CredentialOf(list.Tokens[i]) == tokens.CredentialOf(t):
+	case i >= 0 && list.Tokens[i].State == admin.APITokenActive && tokens.CredentialOf(list.Tokens[i]) == tokens.CredentialOf(t):
 		return list.Tokens[i], nil
 	case i >= 0:
 		return t, onced.Problemf(onced.CodeInvalidRequest, "this token was used before; create a new one")
-	case len(list.Tokens) >= onced.MaxAPITokens && !slices.ContainsFunc(list.Tokens, func(o onced.APIToken) bool { return !o.Live() }):
-		return t, onced.Problemf(onced.CodeInvalidRequest, "the cluster has reached its limit of %d tokens; revoke one", onced.MaxAPITokens)
+	case len(list.Tokens) >= admin.MaxAPITokens && !slices.ContainsFunc(list.Tokens, func(o admin.APIToken) bool { return !o.Live() }):
+		return t, onced.Problemf(onced.CodeInvalidRequest, "the cluster has reached its limit of %d tokens; revoke one", admin.MaxAPITokens)
 	}
 	return t, onced.Problemf(onced.CodeInvalidRequest, "a token with the name %s exists; revoke it, or choose another name", t.Name)
 }
 
 func (c *call) revokeTokens() error {
 	var body wire.TokenRevoke
-	return c.changeTokens(&body, func(ctx context.Context, list onced.APITokenList) error {
+	return c.changeTokens(&body, func(ctx context.Context, list admin.APITokenList) error {
 		chosen, err := c.namedTokens(list, body.Names)
 		if err == nil && !body.Force && c.removesLastAdmin(list, body.Names) {
 			err = onced.Problemf(onced.CodeInvalidRequest, "no token with the role admin would remain, and only a change of the tokens file "+
 				"could add one; create another one first, or use force")
 		}
 		if err == nil {
-			list, err = c.Tokens.ChangeAPITokens(ctx, onced.APITokenChange{Who: c.caller.Name, Revoke: digestsOf(chosen)})
+			list, err = c.Tokens.ChangeAPITokens(ctx, admin.APITokenChange{Who: c.caller.Name, Revoke: digestsOf(chosen)})
 		}
 		c.audit("token_revoke", err, slog.String("name", strings.Join(body.Names, " ")),
 			slog.String("reason", logs.Shorten(body.Reason)), slog.Bool("force", body.Force))
@@ -180,10 +181,10 @@ func (c *call) revokeTokens() error {
 	})
 }
 
-func (c *call) removesLastAdmin(list onced.APITokenList, names []string) (removes bool) {
+func (c *call) removesLastAdmin(list admin.APITokenList, names []string) (removes bool) {
 	isAdmin := func(c tokens.Credential) bool { return c.Roles&tokens.MayManageTokens != 0 }
 	for _, t := range list.Tokens {
-		if t.State == onced.APITokenActive && isAdmin(tokens.CredentialOf(t)) {
+		if t.State == admin.APITokenActive && isAdmin(tokens.CredentialOf(t)) {
 			if removes = slices.Contains(names, t.Name); !removes {
 				return false
 			}
@@ -194,13 +195,13 @@ func (c *call) removesLastAdmin(list onced.APITokenList, names []string) (remove
 
 func (c *call) confirmTokens() error {
 	var body wire.TokenConfirm
-	return c.changeTokens(&body, func(ctx context.Context, list onced.APITokenList) (err error) {
+	return c.changeTokens(&body, func(ctx context.Context, list admin.APITokenList) (err error) {
 		chosen := slices.Clone(list.Tokens)
 		if body.All == (len(body.Names) > 0) {
 			return onced.Problemf(onced.CodeInvalidRequest, `the call requires either "names" or "all":true, not both`)
 		}
 		if body.All {
-			chosen = slices.DeleteFunc(chosen, func(t onced.APIToken) bool { return t.State != onced.APITokenSuspended })
+			chosen = slices.DeleteFunc(chosen, func(t admin.APIToken) bool { return t.State != admin.APITokenSuspended })
 		} else if chosen, err = c.namedTokens(list, body.Names); err != nil {
 			return err
 		}
@@ -214,18 +215,18 @@ func (c *call) confirmTokens() error {
 			}
 			names = append(names, t.Name)
 		}
-		list, err = c.Tokens.ChangeAPITokens(ctx, onced.APITokenChange{Who: c.caller.Name, Confirm: digestsOf(chosen)})
+		list, err = c.Tokens.ChangeAPITokens(ctx, admin.APITokenChange{Who: c.caller.Name, Confirm: digestsOf(chosen)})
 		c.audit("token_confirm", err, slog.String("name", strings.Join(names, " ")))
 		return c.replyTokens(list, chosen, err)
 	})
 }
 
 // namedTokens returns the token of each name: the live one if there is one, and otherwise the newest.
-func (c *call) namedTokens(list onced.APITokenList, names []string) (chosen []onced.APIToken, _ error) {
+func (c *call) namedTokens(list admin.APITokenList, names []string) (chosen []admin.APIToken, _ error) {
 	if len(names) == 0 {
 		return nil, onced.Problemf(onced.CodeInvalidRequest, `"names" must name at least one token`)
 	}
-	byName := map[string]onced.APIToken{}
+	byName := map[string]admin.APIToken{}
 	for _, t := range list.Tokens {
 		if !byName[t.Name].Live() {
 			byName[t.Name] = t
@@ -246,7 +247,7 @@ func (c *call) namedTokens(list onced.APITokenList, names []string) (chosen []on
 	return chosen, nil
 }
 
-func digestsOf(list []onced.APIToken) (digests []onced.TokenDigest) {
+func digestsOf(list []admin.APIToken) (digests []admin.TokenDigest) {
 	for _, t := range list {
 		digests = append(digests, t.Digest)
 	}
@@ -254,12 +255,12 @@ func digestsOf(list []onced.APIToken) (digests []onced.TokenDigest) {
 }
 
 // replyTokens sends the chosen tokens as they are in the list, or returns err.
-func (c *call) replyTokens(list onced.APITokenList, chosen []onced.APIToken, err error) error {
+func (c *call) replyTokens(list admin.APITokenList, chosen []admin.APIToken, err error) error {
 	if err != nil {
 		return err
 	}
 	digests := digestsOf(chosen)
-	list.Tokens = slices.DeleteFunc(list.Tokens, func(t onced.APIToken) bool { return !slices.Contains(digests, t.Digest) })
+	list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool { return !slices.Contains(digests, t.Digest) })
 	c.reply(http.StatusOK, "ok", wire.EncodePlain(list))
 	return nil
 }

@@ -12,22 +12,23 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
 
-func (s *scripted) FindAPIToken(context.Context, onced.TokenDigest) (*onced.APIToken, error) {
+func (s *scripted) FindAPIToken(context.Context, admin.TokenDigest) (*admin.APIToken, error) {
 	return nil, s.err
 }
 
-func (s *scripted) ListAPITokens(ctx context.Context) (onced.APITokenList, error) {
-	return s.ChangeAPITokens(ctx, onced.APITokenChange{})
+func (s *scripted) ListAPITokens(ctx context.Context) (admin.APITokenList, error) {
+	return s.ChangeAPITokens(ctx, admin.APITokenChange{})
 }
 
-func (s *scripted) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
-	list := onced.APITokenList{Now: at, Tokens: []onced.APIToken{{Name: "shop", Tenant: "acme", Roles: []string{"client"}, State: onced.APITokenActive}}}
+func (s *scripted) ChangeAPITokens(ctx context.Context, change admin.APITokenChange) (admin.APITokenList, error) {
+	list := admin.APITokenList{Now: at, Tokens: []admin.APIToken{{Name: "shop", Tenant: "acme", Roles: []string{"client"}, State: admin.APITokenActive}}}
 	if t := change.Create; t != nil {
-		t.State = onced.APITokenActive
+		t.State = admin.APITokenActive
 		list.Tokens = append(list.Tokens, *t)
 	}
 	return list, s.ask(ctx, change)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -41,12 +42,12 @@ func (c *call) importItems() error {
 	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
-	outcomes, err := c.Transfer.Import(ctx, onced.ImportRequest{Items: items, Routes: r.Routes, MaxKeys: c.ImportMaxKeys})
-	counts := map[onced.ImportOutcome]int{}
+	outcomes, err := c.Transfer.Import(ctx, admin.ImportRequest{Items: items, Routes: r.Routes, MaxKeys: c.ImportMaxKeys})
+	counts := map[admin.ImportOutcome]int{}
 	for _, outcome := range outcomes {
 		counts[outcome]++
 	}
-	c.audit("import", err, slog.Int("items", len(items)), slog.Int("added", counts[onced.ImportAdded]), slog.Int("updated", counts[onced.ImportUpdated]))
+	c.audit("import", err, slog.Int("items", len(items)), slog.Int("added", counts[admin.ImportAdded]), slog.Int("updated", counts[admin.ImportUpdated]))
 	if err != nil {
 		return err
 	}

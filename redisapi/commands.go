@@ -3,7 +3,7 @@ package redisapi
 import (
 	"fmt"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // command describes a command in the same way as the reply to COMMAND.
@@ -112,12 +112,12 @@ func (c *conn) dispatch(cmd *command, args [][]byte) error {
 }
 
 func checkKeys(keys [][]byte) error {
-	if len(keys) > onced.MaxValueWrites {
-		return unsupportedf(reasonSize, "the command has %d keys; expected at most %d", len(keys), onced.MaxValueWrites)
+	if len(keys) > redistable.MaxValueWrites {
+		return unsupportedf(reasonSize, "the command has %d keys; expected at most %d", len(keys), redistable.MaxValueWrites)
 	}
 	for _, key := range keys {
-		if len(key) > onced.MaxValueKeyBytes {
-			return unsupportedf(reasonSize, "the key has %d bytes; expected at most %d", len(key), onced.MaxValueKeyBytes)
+		if len(key) > redistable.MaxValueKeyBytes {
+			return unsupportedf(reasonSize, "the key has %d bytes; expected at most %d", len(key), redistable.MaxValueKeyBytes)
 		}
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // maxReplyBytes is the size from which replies are sent before the batch is finished.
@@ -51,7 +52,7 @@ type conn struct {
 // batch contains commands that run as one request. They all write, or all read. The parser's buffer limits its size.
 type batch struct {
 	commands []batched
-	writes   []onced.ValueWrite
+	writes   []redistable.ValueWrite
 	keys     []string
 	noData   bool // the reads need no data
 }
@@ -65,8 +66,8 @@ type batched struct {
 }
 
 type (
-	writeReply func(r *replies, results []onced.ValueResult)
-	readReply  func(r *replies, values []*onced.Value, now onced.Instant)
+	writeReply func(r *replies, results []redistable.ValueResult)
+	readReply  func(r *replies, values []*redistable.Value, now onced.Instant)
 )
 
 func newConn(s *Server, accepted net.Conn) *conn {
@@ -230,7 +231,7 @@ func (c *conn) reply() *replies {
 }
 
 // write adds a command to the batch.
-func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
+func (c *conn) write(reply writeReply, writes ...redistable.ValueWrite) error {
 	for i := range writes {
 		w := &writes[i]
 		if len(w.Data) > c.server.MaxValueBytes {
@@ -245,7 +246,7 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 			}
 		}
 	}
-	if len(c.keys) > 0 || len(c.writes)+len(writes) > onced.MaxValueWrites {
+	if len(c.keys) > 0 || len(c.writes)+len(writes) > redistable.MaxValueWrites {
 		c.run()
 	}
 	c.writes = append(c.writes, writes...)
@@ -279,13 +280,13 @@ func (c *conn) run() {
 	if len(c.commands) == 0 || c.err != nil {
 		return
 	}
-	var results []onced.ValueResult
-	var read onced.ReadValuesResult
+	var results []redistable.ValueResult
+	var read redistable.ReadValuesResult
 	var err error
 	if len(c.writes) > 0 {
 		results, err = c.writeValues()
 	} else {
-		read, err = c.server.Values.ReadValues(c.server.ctx, onced.ReadValuesRequest{
+		read, err = c.server.Values.ReadValues(c.server.ctx, redistable.ReadValuesRequest{
 			Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData,
 		})
 	}
@@ -328,7 +329,7 @@ func (c *conn) run() {
 const erasedReply = "ERASED an operator has erased the value of a key; the key still exists, and the command changed nothing"
 
 // isErased reports whether a read has failed to return the data of a value. v can be nil.
-func isErased(v *onced.Value) bool { return v != nil && v.Erased }
+func isErased(v *redistable.Value) bool { return v != nil && v.Erased }
 
 // failure returns the reply for an error of the batch. If the outcome is unknown, it ends the connection instead.
 func (c *conn) failure(err error) string {
@@ -336,7 +337,7 @@ func (c *conn) failure(err error) string {
 	case "":
 		return ""
 	case onced.CodeUnavailable:
-		if p := onced.AsProblem(err); p.Refused == intake.Disk || p.Refused == intake.TablesDiffer {
+		if p := onced.AsProblem(err); p.Refused == onced.RefusedDisk || p.Refused == onced.RefusedTablesDiffer {
 			// After TRYAGAIN, ioredis would resend until an operator has acted, and then lock keys for callers that have given up.
 			return "OOM " + p.Detail
 		}

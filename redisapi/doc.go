@@ -6,7 +6,7 @@
 //   - The parser splits the input into commands (parser.go).
 //   - A handler turns each command into reads or conditional writes of values (strings.go, scripts.go), or replies at
 //     once (handshake.go). Package script finds the write that has the effect of a Lua script.
-//   - The connection collects the reads or writes of a pipeline and sends them to [onced.Values] as one request. It
+//   - The connection collects the reads or writes of a pipeline and sends them to [redistable.Values] as one request. It
 //     does so when the client's input ends or the next command is of another kind, so replies stay in order (conn.go).
 //
 // The commands and their replies are those of Redis 7. TestSameAsRedis compares them with a real server. What

@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/logs"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // Caller identifies a client.
@@ -97,7 +98,7 @@ func (c *conn) checkLogin() error {
 }
 
 // auditReads logs the values that the batch has returned.
-func (c *conn) auditReads(results []onced.ValueResult, values []*onced.Value) {
+func (c *conn) auditReads(results []redistable.ValueResult, values []*redistable.Value) {
 	if c.login == nil || !c.login.AuditReads {
 		return
 	}

@@ -10,12 +10,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/metrics"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // undecided is a table whose writes have an unknown outcome.
-type undecided struct{ onced.Values }
+type undecided struct{ redistable.Values }
 
-func (undecided) WriteValues(context.Context, onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (undecided) WriteValues(context.Context, redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	return nil, onced.Problemf(onced.CodeOutcomeUnknown, "the leader was lost")
 }
 

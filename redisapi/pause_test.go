@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/redistable"
 )
 
 const releaseScript = `if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) else return 0 end`
@@ -217,11 +218,11 @@ func TestPauseLeavesLiveConnectionAlone(t *testing.T) {
 
 // firstWrite calls a function before the first write, which fails if that returns an error.
 type firstWrite struct {
-	onced.Values
+	redistable.Values
 	do func(ctx context.Context) error
 }
 
-func (v *firstWrite) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (v *firstWrite) WriteValues(ctx context.Context, r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	if do := v.do; do != nil {
 		v.do = nil
 		if err := do(ctx); err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 const (
@@ -28,13 +29,13 @@ type refusals struct {
 }
 
 type refusal struct {
-	kind           onced.RefusedCommand // without Count and LastAt
+	kind           redistable.RefusedCommand // without Count and LastAt
 	count          uint64
 	last, loggedAt time.Time
 }
 
 // add counts a command. It returns the count of its kind, and reports whether to log it.
-func (r *refusals) add(kind onced.RefusedCommand) (count uint64, log bool) {
+func (r *refusals) add(kind redistable.RefusedCommand) (count uint64, log bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -68,7 +69,7 @@ func (r *refusals) sort() {
 }
 
 // Report returns the commands that the server has refused.
-func (s *Server) Report() (report onced.RedisReport) {
+func (s *Server) Report() (report redistable.RedisReport) {
 	r := &s.refusals
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,7 +93,7 @@ func (c *conn) report(name []byte, err error) {
 	if !errors.As(err, &u) || c.tenant == "" {
 		return
 	}
-	kind := onced.RefusedCommand{Tenant: c.tenant, Command: "(invalid name)", Reason: u.reason, ScriptSHA1: u.script.hash, Script: u.script.beginning}
+	kind := redistable.RefusedCommand{Tenant: c.tenant, Command: "(invalid name)", Reason: u.reason, ScriptSHA1: u.script.hash, Script: u.script.beginning}
 	if commandName.Match(name) {
 		kind.Command = strings.ToUpper(strings.TrimSpace(string(name) + " " + u.subcommand))
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -34,7 +34,7 @@ func TestRefusals(t *testing.T) {
 		"UNSUPPORTED": {
 			{"rpush", "private", "private"}, {"RPUSH", "private", "private"}, {"WATCH", "private"}, {"private:42"},
 			{"SET", "private", "private", "IFEQ", "private"}, {"SCRIPT", "flush"}, {"CONFIG", "SET", "private", "private"},
-			{"SET", "private", large + "x"}, {"SET", "private", large + large}, {"GET", large[:onced.MaxValueKeyBytes+1]},
+			{"SET", "private", large + "x"}, {"SET", "private", large + large}, {"GET", large[:redistable.MaxValueKeyBytes+1]},
 			append([]string{"MGET"}, slices.Repeat([]string{"large"}, 9)...),
 			{"EVAL", "return redis.call('incr', 'private')", "0"}, {"EVAL", lua("return $own and $del"), "1", "private"},
 		},
@@ -86,7 +86,7 @@ func TestRefusalsAreBounded(t *testing.T) {
 		lines := map[bool]int{} // by whether they are about the application
 		for i := range 3600 {
 			for _, name := range []string{"RPUSH", fmt.Sprint(i)} {
-				if _, log := server.refusals.add(onced.RefusedCommand{Command: name}); log {
+				if _, log := server.refusals.add(redistable.RefusedCommand{Command: name}); log {
 					lines[name == "RPUSH"]++
 				}
 			}

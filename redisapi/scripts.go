@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/redisapi/internal/script"
 )
 
@@ -93,16 +94,16 @@ func (c *conn) runScript(known *knownScript, keys, args [][]byte) error {
 		return unsupported{reason: reasonArguments, script: known.scriptName, detail: err.Error()}
 	}
 	if call.TimeError != nil {
-		return c.read(func(r *replies, values []*onced.Value, _ onced.Instant) {
+		return c.read(func(r *replies, values []*redistable.Value, _ onced.Instant) {
 			r.scriptReply(call.ReplyToRead(values[0]))
 		}, []byte(call.Write.EqualKey))
 	}
-	return c.write(func(r *replies, results []onced.ValueResult) { r.scriptReply(call.ReplyToWrite(results[0])) }, call.Write)
+	return c.write(func(r *replies, results []redistable.ValueResult) { r.scriptReply(call.ReplyToWrite(results[0])) }, call.Write)
 }
 
 // scriptTime implements script.ParseTime.
-func scriptTime(action onced.ValueAction, unit time.Duration, amount []byte) (onced.ExpiryTime, error) {
-	if action == onced.SetValue {
+func scriptTime(action redistable.ValueAction, unit time.Duration, amount []byte) (redistable.ExpiryTime, error) {
+	if action == redistable.SetValue {
 		return newExpiry("set", unit, amount)
 	}
 	return changedExpiry("expire", unit, amount)

@@ -11,11 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/logs"
-	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/metrics"
+	"github.com/onced/onced/internal/redistable"
 )
 
 const (
@@ -33,7 +32,7 @@ const DefaultUser = "default"
 
 // Config configures NewServer.
 type Config struct {
-	Values onced.Values
+	Values redistable.Values
 	// Authenticate returns the tenant of a client. Clients without AUTH are the tenant DefaultUser.
 	Authenticate func(user, password string) (tenant string, err error)
 	// Identify replaces Authenticate if it is set. Its problem CodeUnavailable is temporary. With an error, the Caller can have
@@ -69,7 +68,7 @@ type Server struct {
 	paused        intake.PauseDetector
 	audit         *logs.Audit
 	refusals      refusals
-	markers       marker.List
+	markers       redistable.MarkerList
 	scripts       scripts
 	largeBytes    atomic.Int64 // the size of the large arguments that are being received or processed
 	ids           atomic.Int64 // the number of connections so far
@@ -88,7 +87,7 @@ func NewServer(c Config) *Server {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &Server{Config: c, conns: map[*conn]struct{}{}, maxBatchReads: max(1, onced.MaxReadBytes/c.MaxValueBytes)}
+	s := &Server{Config: c, conns: map[*conn]struct{}{}, maxBatchReads: max(1, redistable.MaxReadBytes/c.MaxValueBytes)}
 	s.audit = logs.NewAudit(c.Logger)
 	if s.Identify == nil {
 		s.Identify = func(_ context.Context, user, password string) (Caller, error) {
@@ -98,7 +97,7 @@ func NewServer(c Config) *Server {
 	}
 	for _, f := range append([]InFlight{c.InFlight}, c.MoreInFlight...) {
 		if f != (InFlight{}) {
-			s.markers = append(s.markers, marker.Pattern(f))
+			s.markers = append(s.markers, redistable.MarkerPattern(f))
 		}
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())

@@ -18,22 +18,23 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/testenv"
 )
 
-// recorder records the requests to an onced.Values. It can delay writes or let them fail.
+// recorder records the requests to an redistable.Values. It can delay writes or let them fail.
 type recorder struct {
-	onced.Values
-	before func(onced.WriteValuesRequest) error // can be nil
+	redistable.Values
+	before func(redistable.WriteValuesRequest) error // can be nil
 
 	mu     sync.Mutex
 	writes []int // the number of writes in each request
 	reads  []int // the number of keys in each request
-	last   onced.ValueWrite
+	last   redistable.ValueWrite
 }
 
-func (r *recorder) WriteValues(ctx context.Context, w onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (r *recorder) WriteValues(ctx context.Context, w redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	r.mu.Lock()
 	r.writes = append(r.writes, len(w.Writes))
 	r.last = w.Writes[len(w.Writes)-1]
@@ -46,7 +47,7 @@ func (r *recorder) WriteValues(ctx context.Context, w onced.WriteValuesRequest) 
 	return r.Values.WriteValues(ctx, w)
 }
 
-func (r *recorder) ReadValues(ctx context.Context, v onced.ReadValuesRequest) (onced.ReadValuesResult, error) {
+func (r *recorder) ReadValues(ctx context.Context, v redistable.ReadValuesRequest) (redistable.ReadValuesResult, error) {
 	r.mu.Lock()
 	r.reads = append(r.reads, len(v.Keys))
 	r.mu.Unlock()
@@ -94,13 +95,13 @@ func TestBatchLimits(t *testing.T) {
 	_, addr := start(t, Config{Values: values})
 	c := dial(t, "tcp", addr)
 	for _, many := range []string{"DEL", "EXISTS"} {
-		keys := make([]string, onced.MaxValueWrites)
+		keys := make([]string, redistable.MaxValueWrites)
 		c.send(encode(append([]string{many}, keys...)...) + encode(many, "k"))
 		c.reply()
 		c.reply()
 	}
 	writes, reads := values.requests()
-	if want := []int{onced.MaxValueWrites, 1}; !slices.Equal(writes, want) || !slices.Equal(reads, want) {
+	if want := []int{redistable.MaxValueWrites, 1}; !slices.Equal(writes, want) || !slices.Equal(reads, want) {
 		t.Errorf("requests with %d writes and %d keys, want %d", writes, reads, want)
 	}
 }
@@ -130,7 +131,7 @@ func TestTransaction(t *testing.T) {
 func TestUnavailable(t *testing.T) {
 	keeper := newKeeper()
 	var failure error
-	_, addr := start(t, Config{Values: &recorder{Values: keeper, before: func(r onced.WriteValuesRequest) error {
+	_, addr := start(t, Config{Values: &recorder{Values: keeper, before: func(r redistable.WriteValuesRequest) error {
 		if r.Writes[0].Key == "unknown" {
 			return failure
 		}
@@ -195,7 +196,7 @@ func TestExpiration(t *testing.T) {
 // TestShutdown verifies that the commands that have arrived get their replies.
 func TestShutdown(t *testing.T) {
 	arrived, finish := make(chan bool), make(chan bool)
-	server, addr := start(t, Config{Values: &recorder{Values: newKeeper(), before: func(onced.WriteValuesRequest) error {
+	server, addr := start(t, Config{Values: &recorder{Values: newKeeper(), before: func(redistable.WriteValuesRequest) error {
 		arrived <- true
 		<-finish
 		return nil
@@ -237,14 +238,14 @@ func TestShutdownDeadline(t *testing.T) {
 
 // hangingValues reads until the server stops.
 type hangingValues struct {
-	onced.Values
+	redistable.Values
 	arrived func()
 }
 
-func (v hangingValues) ReadValues(ctx context.Context, _ onced.ReadValuesRequest) (onced.ReadValuesResult, error) {
+func (v hangingValues) ReadValues(ctx context.Context, _ redistable.ReadValuesRequest) (redistable.ReadValuesResult, error) {
 	v.arrived()
 	<-ctx.Done()
-	return onced.ReadValuesResult{}, onced.AsProblem(ctx.Err())
+	return redistable.ReadValuesResult{}, onced.AsProblem(ctx.Err())
 }
 
 // TestSlowClients verifies that a client cannot hold its memory forever.

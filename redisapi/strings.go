@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 func get(c *conn, args [][]byte) error {
-	return c.read(func(r *replies, values []*onced.Value, _ onced.Instant) { r.value(values[0]) }, args[1])
+	return c.read(func(r *replies, values []*redistable.Value, _ onced.Instant) { r.value(values[0]) }, args[1])
 }
 
 func mget(c *conn, args [][]byte) error {
-	return c.read(func(r *replies, values []*onced.Value, _ onced.Instant) {
+	return c.read(func(r *replies, values []*redistable.Value, _ onced.Instant) {
 		r.array(len(values))
 		for _, v := range values {
 			r.value(v)
@@ -22,7 +23,7 @@ func mget(c *conn, args [][]byte) error {
 	}, args[1:]...)
 }
 
-func (r *replies) value(v *onced.Value) {
+func (r *replies) value(v *redistable.Value) {
 	if v == nil {
 		r.null()
 	} else {
@@ -31,7 +32,7 @@ func (r *replies) value(v *onced.Value) {
 }
 
 func exists(c *conn, args [][]byte) error {
-	return c.readState(func(r *replies, values []*onced.Value, _ onced.Instant) {
+	return c.readState(func(r *replies, values []*redistable.Value, _ onced.Instant) {
 		n := 0
 		for _, v := range values {
 			if v != nil {
@@ -43,7 +44,7 @@ func exists(c *conn, args [][]byte) error {
 }
 
 func ttl(c *conn, args [][]byte) error {
-	return c.readState(func(r *replies, values []*onced.Value, now onced.Instant) {
+	return c.readState(func(r *replies, values []*redistable.Value, now onced.Instant) {
 		ms := timeLeft(values[0], now)
 		if ms > 0 {
 			ms = (ms + 500) / 1000
@@ -53,7 +54,7 @@ func ttl(c *conn, args [][]byte) error {
 }
 
 func pttl(c *conn, args [][]byte) error {
-	return c.readState(func(r *replies, values []*onced.Value, now onced.Instant) { r.int(timeLeft(values[0], now)) }, args[1])
+	return c.readState(func(r *replies, values []*redistable.Value, now onced.Instant) { r.int(timeLeft(values[0], now)) }, args[1])
 }
 
 // set handles SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT time | PXAT time | KEEPTTL].
@@ -65,9 +66,9 @@ func set(c *conn, args [][]byte) error {
 	for i := 3; i < len(args); i++ {
 		switch option := strings.ToLower(string(args[i])); option {
 		case "nx":
-			w.If |= onced.IfAbsent
+			w.If |= redistable.IfAbsent
 		case "xx":
-			w.If |= onced.IfPresent
+			w.If |= redistable.IfPresent
 		case "get":
 			w.ReturnOld, reply = true, oldReply
 		case "keepttl":
@@ -83,7 +84,7 @@ func set(c *conn, args [][]byte) error {
 			return errSyntax
 		}
 	}
-	if w.If == onced.IfAbsent|onced.IfPresent || w.Expiry.Keep && unit != "" {
+	if w.If == redistable.IfAbsent|redistable.IfPresent || w.Expiry.Keep && unit != "" {
 		return errSyntax
 	}
 	if unit != "" {
@@ -108,7 +109,7 @@ func set(c *conn, args [][]byte) error {
 
 func setNX(c *conn, args [][]byte) error {
 	w := setValue(args[1], args[2])
-	w.If = onced.IfAbsent
+	w.If = redistable.IfAbsent
 	return c.write(appliedReply, w)
 }
 
@@ -123,20 +124,20 @@ func setEx(c *conn, args [][]byte) (err error) {
 }
 
 // setValue returns a write that has its own copy of the value, because the parser reuses its memory.
-func setValue(key, value []byte) onced.ValueWrite {
-	return onced.ValueWrite{Key: string(key), Action: onced.SetValue, Data: bytes.Clone(value)}
+func setValue(key, value []byte) redistable.ValueWrite {
+	return redistable.ValueWrite{Key: string(key), Action: redistable.SetValue, Data: bytes.Clone(value)}
 }
 
 func getDel(c *conn, args [][]byte) error {
-	return c.write(oldReply, onced.ValueWrite{Key: string(args[1]), Action: onced.DeleteValue, ReturnOld: true})
+	return c.write(oldReply, redistable.ValueWrite{Key: string(args[1]), Action: redistable.DeleteValue, ReturnOld: true})
 }
 
 func del(c *conn, args [][]byte) error {
-	writes := make([]onced.ValueWrite, len(args)-1)
+	writes := make([]redistable.ValueWrite, len(args)-1)
 	for i, key := range args[1:] {
-		writes[i] = onced.ValueWrite{Key: string(key), Action: onced.DeleteValue}
+		writes[i] = redistable.ValueWrite{Key: string(key), Action: redistable.DeleteValue}
 	}
-	return c.write(func(r *replies, results []onced.ValueResult) {
+	return c.write(func(r *replies, results []redistable.ValueResult) {
 		n := 0
 		for _, result := range results {
 			if result.Existed {
@@ -149,25 +150,25 @@ func del(c *conn, args [][]byte) error {
 
 // expire handles EXPIRE key seconds [NX | XX] [GT | LT], and PEXPIRE with milliseconds.
 func expire(c *conn, args [][]byte) error {
-	w := onced.ValueWrite{Key: string(args[1]), Action: onced.SetExpiry}
+	w := redistable.ValueWrite{Key: string(args[1]), Action: redistable.SetExpiry}
 	for _, arg := range args[3:] {
 		switch strings.ToLower(string(arg)) {
 		case "nx":
-			w.If |= onced.IfNeverExpires
+			w.If |= redistable.IfNeverExpires
 		case "xx":
-			w.If |= onced.IfExpires
+			w.If |= redistable.IfExpires
 		case "gt":
-			w.If |= onced.IfLater
+			w.If |= redistable.IfLater
 		case "lt":
-			w.If |= onced.IfEarlier
+			w.If |= redistable.IfEarlier
 		default:
 			return replyError("ERR Unsupported option " + string(arg))
 		}
 	}
-	if w.If&onced.IfNeverExpires != 0 && w.If&(onced.IfExpires|onced.IfLater|onced.IfEarlier) != 0 {
+	if w.If&redistable.IfNeverExpires != 0 && w.If&(redistable.IfExpires|redistable.IfLater|redistable.IfEarlier) != 0 {
 		return replyError("ERR NX and XX, GT or LT options at the same time are not compatible")
 	}
-	if w.If&onced.IfLater != 0 && w.If&onced.IfEarlier != 0 {
+	if w.If&redistable.IfLater != 0 && w.If&redistable.IfEarlier != 0 {
 		return replyError("ERR GT and LT options at the same time are not compatible")
 	}
 	name, unit := commandUnit(args[0])
@@ -179,7 +180,7 @@ func expire(c *conn, args [][]byte) error {
 }
 
 func persist(c *conn, args [][]byte) error {
-	return c.write(appliedReply, onced.ValueWrite{Key: string(args[1]), Action: onced.SetExpiry, If: onced.IfExpires})
+	return c.write(appliedReply, redistable.ValueWrite{Key: string(args[1]), Action: redistable.SetExpiry, If: redistable.IfExpires})
 }
 
 // commandUnit returns a command's name in lower case, and the unit of its expiration. Names with a P use milliseconds.
@@ -192,12 +193,12 @@ func commandUnit(arg []byte) (name string, unit time.Duration) {
 }
 
 // newExpiry parses the expiration of a new value.
-func newExpiry(command string, unit time.Duration, arg []byte) (onced.ExpiryTime, error) {
+func newExpiry(command string, unit time.Duration, arg []byte) (redistable.ExpiryTime, error) {
 	ms, err := positiveTime(command, unit, arg)
 	if err == nil {
 		err = checkDuration(command, ms)
 	}
-	return onced.ExpiryTime{AfterMs: ms}, err
+	return redistable.ExpiryTime{AfterMs: ms}, err
 }
 
 func positiveTime(command string, unit time.Duration, arg []byte) (int64, error) {
@@ -217,7 +218,7 @@ func checkDuration(command string, ms int64) error {
 }
 
 // changedExpiry parses the new expiration of an existing value. If it has passed, the command deletes the value.
-func changedExpiry(command string, unit time.Duration, arg []byte) (onced.ExpiryTime, error) {
+func changedExpiry(command string, unit time.Duration, arg []byte) (redistable.ExpiryTime, error) {
 	ms, err := parseTime(command, unit, arg)
 	if err == nil {
 		err = checkDuration(command, ms)
@@ -225,7 +226,7 @@ func changedExpiry(command string, unit time.Duration, arg []byte) (onced.Expiry
 	if ms == 0 {
 		ms = -1 // 0 would mean never
 	}
-	return onced.ExpiryTime{AfterMs: ms}, err
+	return redistable.ExpiryTime{AfterMs: ms}, err
 }
 
 // parseTime returns a number of seconds or milliseconds in milliseconds.
@@ -245,9 +246,9 @@ func invalidTime(command string) error {
 	return replyError("ERR invalid expire time in '" + command + "' command")
 }
 
-func appliedReply(r *replies, results []onced.ValueResult) { r.bool(results[0].Applied) }
+func appliedReply(r *replies, results []redistable.ValueResult) { r.bool(results[0].Applied) }
 
-func okReply(r *replies, results []onced.ValueResult) {
+func okReply(r *replies, results []redistable.ValueResult) {
 	if results[0].Applied {
 		r.status("OK")
 	} else {
@@ -255,7 +256,7 @@ func okReply(r *replies, results []onced.ValueResult) {
 	}
 }
 
-func oldReply(r *replies, results []onced.ValueResult) {
+func oldReply(r *replies, results []redistable.ValueResult) {
 	if results[0].Existed {
 		r.bulk(results[0].Old)
 	} else {
@@ -264,7 +265,7 @@ func oldReply(r *replies, results []onced.ValueResult) {
 }
 
 // timeLeft returns the milliseconds until a value expires, -1 if it never does, or -2 if there is no value.
-func timeLeft(v *onced.Value, now onced.Instant) int64 {
+func timeLeft(v *redistable.Value, now onced.Instant) int64 {
 	switch {
 	case v == nil:
 		return -2

@@ -8,12 +8,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // writeValues executes the writes of the batch. If the node refuses new keys, it takes their locks out, and executes the rest.
 // Many requests can share a connection, and one whose result is not stored would run again.
-func (c *conn) writeValues() ([]onced.ValueResult, error) {
-	r := onced.WriteValuesRequest{Tenant: c.tenant, Scope: c.database, Writes: c.writes, MaxKeys: c.server.MaxKeys}
+func (c *conn) writeValues() ([]redistable.ValueResult, error) {
+	r := redistable.WriteValuesRequest{Tenant: c.tenant, Scope: c.database, Writes: c.writes, MaxKeys: c.server.MaxKeys}
 	results, err := c.submit(r)
 	c.noteLocks()
 	refused, ok := errors.AsType[intake.RefusedLocks](err)
@@ -42,20 +43,20 @@ func (c *conn) noteLocks() {
 	}
 	for _, w := range c.writes {
 		delete(c.endlessLocks, w.Key)
-		if setsForever(w) && w.If == onced.IfAbsent && len(w.Key)+len(w.Data) <= maxLockBytes {
+		if setsForever(w) && w.If == redistable.IfAbsent && len(w.Key)+len(w.Data) <= maxLockBytes {
 			c.endlessLocks[w.Key] = w.Data
 		}
 	}
 }
 
-func setsForever(w onced.ValueWrite) bool {
-	return w.Action == onced.SetValue && w.Expiry == onced.ExpiryTime{}
+func setsForever(w redistable.ValueWrite) bool {
+	return w.Action == redistable.SetValue && w.Expiry == redistable.ExpiryTime{}
 }
 
 // submit executes writes, and leaves them to submitAbandoned if the client is gone after a pause.
-func (c *conn) submit(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (c *conn) submit(r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	ctx, readAt := c.server.ctx, c.readAt
-	if slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool { return safeguard(w) != 0 }) {
+	if slices.ContainsFunc(r.Writes, func(w redistable.ValueWrite) bool { return safeguard(w) != 0 }) {
 		if c.isGone(readAt) {
 			return c.submitAbandoned(r)
 		}
@@ -80,7 +81,7 @@ func (c *conn) submit(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
 //
 // The other writes can be results, and the client cannot resend them. A leader that was paused fails them until it has found
 // its successor, so they are repeated, even if their outcome is unknown.
-func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (c *conn) submitAbandoned(r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	if !c.muted {
 		c.server.Logger.Warn("ignoring any deletes of a Redis client that hung up during a pause")
 	}
@@ -89,15 +90,15 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 	ofLocks.Writes = nil
 	for i, w := range r.Writes {
 		condition := safeguard(w)
-		setsEndlessValue := func(earlier onced.ValueWrite) bool { return earlier.Key == w.Key && setsForever(earlier) }
+		setsEndlessValue := func(earlier redistable.ValueWrite) bool { return earlier.Key == w.Key && setsForever(earlier) }
 		// A pipeline can set a value and then its first expiration, which IfLater would refuse.
-		if condition == onced.IfLater && slices.ContainsFunc(r.Writes[:i], setsEndlessValue) {
-			condition = onced.IfNeverExpires
+		if condition == redistable.IfLater && slices.ContainsFunc(r.Writes[:i], setsEndlessValue) {
+			condition = redistable.IfNeverExpires
 		}
 		r.Writes[i].If |= condition
 		// The same goes for the lock of an earlier batch. Another connection may have given that an expiration, so try both.
-		if lock, isLocked := c.endlessLocks[w.Key]; isLocked && condition == onced.IfLater {
-			w.If |= onced.IfNeverExpires | onced.IfEqual
+		if lock, isLocked := c.endlessLocks[w.Key]; isLocked && condition == redistable.IfLater {
+			w.If |= redistable.IfNeverExpires | redistable.IfEqual
 			w.EqualKey = w.Key
 			w.EqualData = lock
 			ofLocks.Writes = append(ofLocks.Writes, w)
@@ -110,7 +111,7 @@ func (c *conn) submitAbandoned(r onced.WriteValuesRequest) ([]onced.ValueResult,
 }
 
 // repeat executes writes until they succeed or are refused, for up to abandonedTimeout.
-func (c *conn) repeat(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (c *conn) repeat(r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	ctx, cancel := context.WithTimeout(c.server.ctx, abandonedTimeout)
 	defer cancel()
 	for {
@@ -123,15 +124,15 @@ func (c *conn) repeat(r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
 }
 
 // safeguard returns the condition that keeps a write from removing a value or shortening its life, or 0 if it needs none.
-func safeguard(w onced.ValueWrite) onced.ValueConditions {
+func safeguard(w redistable.ValueWrite) redistable.ValueConditions {
 	expired := w.Expiry.At != 0 && w.Expiry.At.Time().Before(time.Now())
 	switch {
-	case w.If&(onced.IfEqual|onced.IfEqualOrAbsent) != 0: // The compared value is the caller's token.
+	case w.If&(redistable.IfEqual|redistable.IfEqualOrAbsent) != 0: // The compared value is the caller's token.
 		return 0
-	case w.Action == onced.DeleteValue, expired:
-		return onced.IfAbsent
-	case w.Action == onced.SetExpiry && w.Expiry.AfterMs != 0:
-		return onced.IfLater
+	case w.Action == redistable.DeleteValue, expired:
+		return redistable.IfAbsent
+	case w.Action == redistable.SetExpiry && w.Expiry.AfterMs != 0:
+		return redistable.IfLater
 	}
 	return 0
 }

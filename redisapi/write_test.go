@@ -8,13 +8,14 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // overloadedValues refuses the locks of some keys.
-type overloadedValues struct{ onced.Values }
+type overloadedValues struct{ redistable.Values }
 
-func (v overloadedValues) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
-	for key, reason := range map[string]string{"a": intake.Overload, "b": intake.Disk, "c": intake.TablesDiffer, "alone": intake.NoLeader} {
+func (v overloadedValues) WriteValues(ctx context.Context, r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
+	for key, reason := range map[string]string{"a": onced.RefusedOverload, "b": onced.RefusedDisk, "c": onced.RefusedTablesDiffer, "alone": onced.RefusedNoLeader} {
 		refused := intake.RefusedLocks{Problem: onced.AsProblem(intake.Refusal(reason, "refused")), Keys: []string{key}}
 		if slices.ContainsFunc(r.Writes, refused.Covers) {
 			return nil, refused

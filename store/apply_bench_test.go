@@ -14,9 +14,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // applied applies log entries to a table in the same way as a node.
@@ -129,14 +129,14 @@ func (a *applied) pairs(n, batch int) [][]byte {
 // replaceByValues replaces the last reserve and complete by SET NX and SET.
 func (a *applied) replaceByValues(id *command.ID, reserves, completes []*command.Command) {
 	last := len(reserves) - 1
-	set := func(session string, w onced.ValueWrite) *command.Command {
-		w.Key, w.Action, w.Expiry.AfterMs = string(id.Key), onced.SetValue, 86_400_000
-		r := onced.WriteValuesRequest{Tenant: id.Tenant, Scope: "0", Writes: []onced.ValueWrite{w}}
+	set := func(session string, w redistable.ValueWrite) *command.Command {
+		w.Key, w.Action, w.Expiry.AfterMs = string(id.Key), redistable.SetValue, 86_400_000
+		r := redistable.WriteValuesRequest{Tenant: id.Tenant, Scope: "0", Writes: []redistable.ValueWrite{w}}
 		return fsm.WriteValuesCommand(r, session+"-of-a-node", uint32(last%fsm.Lanes), a.token)
 	}
 	body := completes[last].GetComplete().Response.Body
-	reserves[last] = set("reserves", onced.ValueWrite{Data: []byte("__in_flight__"), If: onced.IfAbsent})
-	completes[last] = set("completes", onced.ValueWrite{Data: body})
+	reserves[last] = set("reserves", redistable.ValueWrite{Data: []byte("__in_flight__"), If: redistable.IfAbsent})
+	completes[last] = set("completes", redistable.ValueWrite{Data: body})
 }
 
 func processorTime() time.Duration {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file stores the decisions of operators.
@@ -17,11 +18,11 @@ import (
 // txDecision is a decision in the transaction. nil deletes it.
 type txDecision struct {
 	item     fsm.DueItem
-	decision *onced.Decision
+	decision *admin.Decision
 }
 
 // PutDecision implements fsm.Tx.
-func (tx *Tx) PutDecision(item fsm.DueItem, d *onced.Decision) {
+func (tx *Tx) PutDecision(item fsm.DueItem, d *admin.Decision) {
 	tx.decisions = append(tx.decisions, txDecision{item, d})
 }
 
@@ -49,7 +50,7 @@ type DecisionQuery struct {
 
 // DecisionPage is one page of decisions, newest first.
 type DecisionPage struct {
-	Decisions []onced.Decision
+	Decisions []admin.Decision
 	Next      uint64 // the Before of the next page; 0 if there is none
 }
 

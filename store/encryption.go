@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/store/internal/cryptfs"
 )
@@ -226,7 +226,7 @@ func (t *Table) encryptDir(ctx context.Context, dir string, report func(string))
 }
 
 // KeptBackups returns which keys the tables from KeepTable need. They are never rewritten.
-func (d *Dir) KeptBackups() (kept []onced.BackupsFor) {
+func (d *Dir) KeptBackups() (kept []admin.BackupsFor) {
 	paths, _ := d.files.glob(d.files.root, keptPrefix, keptSuffix) // The node reports a failing disk in other ways.
 	for _, path := range paths {
 		file, err := d.files.Open(path)
@@ -234,7 +234,7 @@ func (d *Dir) KeptBackups() (kept []onced.BackupsFor) {
 			continue
 		}
 		if key, err := BackupKey(file); errors.Join(err, file.Close()) == nil {
-			kept = append(kept, onced.BackupsFor{Key: key, Location: d.files.root, Count: 1, Newest: d.files.PathBase(path)})
+			kept = append(kept, admin.BackupsFor{Key: key, Location: d.files.root, Count: 1, Newest: d.files.PathBase(path)})
 		}
 	}
 	return kept

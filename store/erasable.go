@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file finds what an erasure needs, apart from the rows that List finds.
@@ -26,7 +27,7 @@ func (t *Table) ScanValues(q ListQuery, fn func(onced.ID, *fsm.Value)) (next onc
 }
 
 // ScanDecisions is like ScanValues for the decisions about keys.
-func (t *Table) ScanDecisions(q ListQuery, fn func(number uint64, d *onced.Decision)) (next onced.ID, err error) {
+func (t *Table) ScanDecisions(q ListQuery, fn func(number uint64, d *admin.Decision)) (next onced.ID, err error) {
 	if q.Exact { // In this index, the number follows the key.
 		q.Prefix, q.Exact = q.Prefix+"\x00", false
 	}

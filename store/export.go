@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 )
 
 // A page of an export ends when it has read this many keys or bytes.
@@ -19,7 +20,7 @@ const (
 
 // Export returns a page of the records and values that have not ended. from is nil or the previous page's next, which is
 // nil after the last page.
-func (t *Table) Export(from []byte) (items []onced.Item, next []byte, err error) {
+func (t *Table) Export(from []byte) (items []admin.Item, next []byte, err error) {
 	now := t.Meta().Clock
 	err = t.use(func(d *db) (err error) {
 		items, next, err = d.export(from, now)
@@ -31,7 +32,7 @@ func (t *Table) Export(from []byte) (items []onced.Item, next []byte, err error)
 	return items, next, nil
 }
 
-func (d *db) export(from []byte, now int64) (items []onced.Item, next []byte, err error) {
+func (d *db) export(from []byte, now int64) (items []admin.Item, next []byte, err error) {
 	space, next := byte(spaceRow), []byte{spaceValue}
 	if bytes.HasPrefix(from, next) {
 		space, next = spaceValue, nil
@@ -60,25 +61,25 @@ func (d *db) export(from []byte, now int64) (items []onced.Item, next []byte, er
 }
 
 // readItem returns the record or the value at the iterator's position.
-func readItem(from source, iter *pebble.Iterator, now int64) (onced.Item, error) {
+func readItem(from source, iter *pebble.Iterator, now int64) (admin.Item, error) {
 	id, err := decodeValueID(iter.Key()[1:])
 	if err != nil {
-		return onced.Item{}, err
+		return admin.Item{}, err
 	}
 	data, err := iter.ValueAndErr()
 	if err != nil {
-		return onced.Item{}, err
+		return admin.Item{}, err
 	}
 	if iter.Key()[0] == spaceValue {
 		v, err := follow(from, fsm.DueItem{Value: true, ID: id}, data, fsm.DecodeValue)
 		if err != nil {
-			return onced.Item{}, err
+			return admin.Item{}, err
 		}
 		return fsm.ExportValue(id, v, now), nil
 	}
 	row, err := followRow(from, id, data)
 	if err != nil {
-		return onced.Item{}, err
+		return admin.Item{}, err
 	}
 	return fsm.ExportRow(id, row, now)
 }

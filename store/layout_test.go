@@ -15,10 +15,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // raise gives a transaction's table the level with pointers.
@@ -64,11 +64,11 @@ func upgradeLog() (log []*command.Entry) {
 		random.Read(body)
 		key := &command.ID{Tenant: "t", Key: []byte(fmtKey(i))}
 		token++
-		write := onced.ValueWrite{Key: fmtKey(i % 7), Action: onced.SetValue, Data: body[:10+i%3*40], Expiry: onced.ExpiryTime{AfterMs: 9}}
+		write := redistable.ValueWrite{Key: fmtKey(i % 7), Action: redistable.SetValue, Data: body[:10+i%3*40], Expiry: redistable.ExpiryTime{AfterMs: 9}}
 		e.Commands = []*command.Command{
 			{Kind: &command.Command_Reserve{Reserve: &command.Reserve{Id: key, Owner: "o", LeaseMs: 5, RetentionMs: 25, TombstoneMs: 10}}},
 			{Kind: &command.Command_Complete{Complete: &command.Complete{Id: key, Token: token, Response: &command.Response{Status: 201, Body: body}}}},
-			fsm.WriteValuesCommand(onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []onced.ValueWrite{write}}, "s", 0, i+1),
+			fsm.WriteValuesCommand(redistable.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []redistable.ValueWrite{write}}, "s", 0, i+1),
 		}
 	}
 	return log

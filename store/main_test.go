@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 )
 
@@ -143,7 +144,7 @@ func fill(t testing.TB, table *Table, first, last uint64) {
 	for i := first; i <= last; i++ {
 		commit(t, table, i, func(tx *Tx) {
 			tx.PutRow(keyOf(i), nil, completed(i, int64(i), encodedResponse))
-			tx.PutDecision(fsm.DueItem{At: 1 << 60, Decision: i, ID: keyOf(i)}, &onced.Decision{ID: keyOf(i), Reason: "r"})
+			tx.PutDecision(fsm.DueItem{At: 1 << 60, Decision: i, ID: keyOf(i)}, &admin.Decision{ID: keyOf(i), Reason: "r"})
 			m := tx.Meta()
 			m.LastToken, m.Clock = i, int64(i)
 			tx.PutMeta(m)
@@ -173,7 +174,7 @@ func checkFilled(t testing.TB, table *Table, last uint64) {
 func checkDecisions(t testing.TB, table *Table, last uint64) {
 	t.Helper()
 	page, err := table.Decisions(DecisionQuery{Limit: int(last) + 1})
-	if err != nil || len(page.Decisions) != int(last) || page.Decisions[0] != (onced.Decision{ID: keyOf(last), Reason: "r"}) {
+	if err != nil || len(page.Decisions) != int(last) || page.Decisions[0] != (admin.Decision{ID: keyOf(last), Reason: "r"}) {
 		t.Errorf("got %d decisions, %v, want %d", len(page.Decisions), err, last)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // TokenGap is added to the table's last token when a new cluster takes over the table. It is larger
@@ -21,7 +23,7 @@ type NewCluster struct {
 	ServerID  string // must be new
 	Address   string // of the cluster port, host:port; the node corrects it when it becomes the leader
 
-	Gap onced.GapCause // why the table may lack keys; "" if it does not
+	Gap routelist.GapCause // why the table may lack keys; "" if it does not
 }
 
 // Origin describes the table that a new cluster took over.
@@ -32,7 +34,7 @@ type Origin struct {
 	TokensFrom uint64 // the new cluster issues larger tokens than this one
 	Clock      int64  // the table's clock, in milliseconds of cluster time
 
-	Routes *onced.RouteList // with the gaps that they get when the new cluster starts; nil if there are none
+	Routes *routelist.RouteList // with the gaps that they get when the new cluster starts; nil if there are none
 
 	SuspendedTokens int // the API tokens that wait for a confirmation
 
@@ -94,7 +96,7 @@ func (d *Dir) resetRaft(c NewCluster, index uint64) error {
 }
 
 // changeCluster assigns the table to another cluster. The change is durable when it returns nil.
-func (t *Table) changeCluster(clusterID string, gap onced.GapCause) (Origin, error) {
+func (t *Table) changeCluster(clusterID string, gap routelist.GapCause) (Origin, error) {
 	t.writes.Lock()
 	state := *t.state.Load()
 	origin := Origin{
@@ -108,7 +110,7 @@ func (t *Table) changeCluster(clusterID string, gap onced.GapCause) (Origin, err
 	state.meta.ClusterID, state.meta.LastToken = clusterID, origin.TokensFrom
 	state.meta.MarkIndex, state.meta.MarkHistory = 0, 0 // they refer to the old log
 	state.meta.APITokens = state.meta.APITokens.Suspended()
-	origin.SuspendedTokens = state.meta.APITokens.Count(onced.APITokenSuspended, onced.Instant(state.meta.Clock))
+	origin.SuspendedTokens = state.meta.APITokens.Count(admin.APITokenSuspended, onced.Instant(state.meta.Clock))
 	if gap != "" {
 		state.meta = state.meta.WithGap(gap)
 		origin.Routes = state.meta.RoutesAtStart()

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 var recordEncodings = flag.Bool("record-encodings", false, "record the encodings of a new feature level or format version")
@@ -106,7 +107,7 @@ func sharedEncodings(t *testing.T) string {
 		tx.PutCancel(key, "o", 0, 5)
 		tx.PutValue(key, nil, filled[fsm.Value]())
 		tx.PutSession("n", filled[fsm.Session](), 0)
-		tx.PutDecision(fsm.DueItem{At: 6, Decision: 7, ID: key}, filled[onced.Decision]())
+		tx.PutDecision(fsm.DueItem{At: 6, Decision: 7, ID: key}, filled[admin.Decision]())
 	})
 	var b strings.Builder
 	if err := each(table.db, nil, func(key, value []byte) error {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 )
 
 // A range ends when it has read this many keys or bytes. Purges wait for its snapshot, so it must be short.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 )
 
 // fillForRanges writes each kind of item, with or without pointers.

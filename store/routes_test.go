@@ -5,8 +5,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func TestRoutesSurvive(t *testing.T) {
@@ -15,7 +15,7 @@ func TestRoutesSurvive(t *testing.T) {
 	commit(t, d.Table(), 1, func(tx *Tx) { tx.PutMeta(fsm.Meta{RaisedLevel: fsm.RouteLevel, Routes: want}) })
 	commit(t, d.Table(), 2, func(*Tx) {})
 	successor := newCluster
-	successor.Gap = onced.GapRecover
+	successor.Gap = routelist.GapRecover
 	if _, err := d.CreateCluster(successor); err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +23,7 @@ func TestRoutesSurvive(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := mustOpen(t, path).Table()
-	if diff := cmp.Diff(&fsm.Routes{List: want.List, Losses: want.Losses, Gap: onced.Gap{Cause: onced.GapRecover}}, table.Meta().Routes); diff != "" {
+	if diff := cmp.Diff(&fsm.Routes{List: want.List, Losses: want.Losses, Gap: routelist.Gap{Cause: routelist.GapRecover}}, table.Meta().Routes); diff != "" {
 		t.Error(diff)
 	}
 	if _, err := table.verify(noProgress{}); err != nil {

@@ -100,7 +100,7 @@ func (x *unconfirmedIndex) add(id onced.ID, row *fsm.Row) {
 	}
 }
 
-// UnconfirmedOrders returns up to 10,000 records that are described at [onced.UnconfirmedOrders], in any order. It reads no
+// UnconfirmedOrders returns up to 10,000 records that are described at [admin.UnconfirmedOrders], in any order. It reads no
 // other records. The first call for a table starts a scan in the background, and older records can be missing until that ends.
 func (t *Table) UnconfirmedOrders() (rows []ListRow, _ error) {
 	err := t.use(func(d *db) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // This file stores the values and sessions of the Redis port.
@@ -130,7 +131,7 @@ func (w *batchWriter) putSession(s *txSession) {
 }
 
 // ReadValues returns values at one point in time, and the table's clock at that time.
-func (t *Table) ReadValues(r onced.ReadValuesRequest) (result onced.ReadValuesResult, err error) {
+func (t *Table) ReadValues(r redistable.ReadValuesRequest) (result redistable.ReadValuesResult, err error) {
 	err = t.use(func(d *db) (err error) {
 		if len(r.Keys) == 1 { // A snapshot would cost more than the read.
 			clock := t.Meta().Clock // before the value, so that a newer one has not expired by then
@@ -146,7 +147,7 @@ func (t *Table) ReadValues(r onced.ReadValuesRequest) (result onced.ReadValuesRe
 		return err
 	})
 	if err != nil {
-		return onced.ReadValuesResult{}, fmt.Errorf("reading values: %w", err)
+		return redistable.ReadValuesResult{}, fmt.Errorf("reading values: %w", err)
 	}
 	return result, nil
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // TestValuesModel applies the same entries to this package's table and to a table in memory. Some contain decisions of
@@ -35,13 +37,13 @@ func TestValuesModel(t *testing.T) {
 			now += rapid.SampledFrom([]int64{0, 1, 10, 2 * fsm.CancelMemoryMs, onced.MaxRetention.Milliseconds()}).Draw(rt, "pause")
 			c := &command.Command{Kind: &command.Command_Expire{Expire: &command.Expire{Limit: 3}}}
 			if rapid.IntRange(0, 3).Draw(rt, "kind") > 0 {
-				r := onced.WriteValuesRequest{Tenant: "t", Scope: rapid.SampledFrom([]string{"0", "1"}).Draw(rt, "scope")}
+				r := redistable.WriteValuesRequest{Tenant: "t", Scope: rapid.SampledFrom([]string{"0", "1"}).Draw(rt, "scope")}
 				for range rapid.IntRange(1, 3).Draw(rt, "writes") {
-					r.Writes = append(r.Writes, onced.ValueWrite{
+					r.Writes = append(r.Writes, redistable.ValueWrite{
 						Key:     rapid.SampledFrom(keys).Draw(rt, "key"),
-						Action:  onced.ValueAction(rapid.IntRange(1, 3).Draw(rt, "action")),
+						Action:  redistable.ValueAction(rapid.IntRange(1, 3).Draw(rt, "action")),
 						Data:    []byte(rapid.SampledFrom([]string{"", "x", strings.Repeat("y", maxCachedValue+1)}).Draw(rt, "data")),
-						Expiry:  onced.ExpiryTime{AfterMs: rapid.SampledFrom([]int64{0, 1, 10}).Draw(rt, "after")},
+						Expiry:  redistable.ExpiryTime{AfterMs: rapid.SampledFrom([]int64{0, 1, 10}).Draw(rt, "after")},
 						LeaseMs: rapid.SampledFrom([]int64{0, 5}).Draw(rt, "lease"), ReturnOld: true,
 					})
 				}
@@ -84,10 +86,10 @@ func TestValuesModel(t *testing.T) {
 func checkDecisionPages(rt *rapid.T, table *Table, model *fsmtest.Table) {
 	key := id("t", "", "k")
 	for _, q := range []DecisionQuery{{}, {Tenant: "u"}, {ID: &key}} {
-		want := slices.DeleteFunc(model.Decisions(), func(d onced.Decision) bool {
+		want := slices.DeleteFunc(model.Decisions(), func(d admin.Decision) bool {
 			return q.Tenant != "" && d.Tenant != q.Tenant || q.ID != nil && d.ID != *q.ID
 		})
-		var got []onced.Decision
+		var got []admin.Decision
 		for q.Limit = 2; ; {
 			page, err := table.Decisions(q)
 			if err != nil || len(page.Decisions) > q.Limit {
@@ -113,7 +115,7 @@ func checkValues(rt *rapid.T, table *Table, model *fsmtest.Table, keys []string)
 		rt.Fatalf("due: got %+v, %v, want %+v", got, err, want)
 	}
 	for _, scope := range []string{"0", "1"} {
-		r := onced.ReadValuesRequest{Tenant: "t", Scope: scope, Keys: keys}
+		r := redistable.ReadValuesRequest{Tenant: "t", Scope: scope, Keys: keys}
 		want, _ := fsm.ReadValues(model, r, model.Meta().Clock)
 		if got, err := table.ReadValues(r); err != nil || !cmp.Equal(want, got, cmpopts.EquateEmpty()) {
 			rt.Fatalf("ReadValues of scope %s: got %+v, %v, want %+v", scope, got, err, want)

@@ -20,6 +20,7 @@ import (
 	raftnode "github.com/onced/onced/cluster"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/stored"
 )
 
 // operations is the content of operations.json, or of another file in its format.
@@ -186,8 +187,8 @@ func TestStepKeys(t *testing.T) {
 		StepSeed                string    `json:"step_seed"`
 		StepKey                 onced.Key `json:"step_key"`
 	}) {
-		if seed := onced.StepSeed(c.ID, c.Fingerprint); seed != c.StepSeed || onced.StepKey(seed, c.Step) != c.StepKey {
-			t.Errorf("got %s and %s", seed, onced.StepKey(seed, c.Step))
+		if seed := stored.StepSeed(c.ID, c.Fingerprint); seed != c.StepSeed || stored.StepKey(seed, c.Step) != c.StepKey {
+			t.Errorf("got %s and %s", seed, stored.StepKey(seed, c.Step))
 		}
 	})
 }

@@ -48,7 +48,7 @@ type Config struct {
 	Members  func() []raft.Server // returns the cluster's members, or none before Raft runs
 	// IsTooOld reports whether the node at an address runs a release that this node cannot run beside; optional.
 	IsTooOld func(ctx context.Context, addr string) bool
-	// Admit has the leader add a learner. A *onced.MembershipError is final unless its status is 425.
+	// Admit has the leader add a learner. A *admin.MembershipError is final unless its status is 425.
 	// After other errors, the node asks again.
 	Admit func(context.Context, JoinRequest) error
 }

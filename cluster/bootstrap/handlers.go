@@ -8,9 +8,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -106,10 +105,10 @@ func (b *Bootstrapper) handleJoin(ctx context.Context, r JoinRequest) ([]byte, e
 		return nil, conflict("the node at %s is %s of cluster %q, in phase %q", r.Address, h.ServerID, h.ClusterID, h.Phase)
 	}
 	if b.isTooOld(ctx, r.Address) {
-		return nil, conflict("node %s runs a release before %s: install the release that the members run", h.NodeID, releases.Oldest)
+		return nil, conflict("node %s runs a release before %s: install the release that the members run", h.NodeID, admin.OldestRelease)
 	}
 	err = b.cfg.Admit(ctx, r)
-	var refused *onced.MembershipError
+	var refused *admin.MembershipError
 	if errors.As(err, &refused) && refused.Status != http.StatusTooEarly {
 		return nil, conflict("%s", refused.Detail)
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
@@ -93,7 +93,7 @@ func TestJoin(t *testing.T) {
 			n.addr = "n3:1"
 		}, "has another member, n3, at the address of this node", 0},
 		{"refused by the leader", func(_ *world, _ *simNode, l *leader) {
-			l.err = onced.MembershipErrorf(http.StatusConflict, "n4 is a voter")
+			l.err = admin.MembershipErrorf(http.StatusConflict, "n4 is a voter")
 		}, "does not accept this node: n4 is a voter", 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

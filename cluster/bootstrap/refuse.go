@@ -3,7 +3,7 @@ package bootstrap
 import (
 	"fmt"
 
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -101,7 +101,7 @@ func refuseCluster(own string, h Hello) *RefusedError {
 func refuseOldMember(h Hello) *RefusedError {
 	return Refusef("node %s at %s runs a release before %s, and this release cannot run beside it. "+
 		"Start this node with its previous release or with %[3]s, and upgrade all nodes to %[3]s first; "+
-		"or stop all older nodes, and start them with this release; see %s", h.NodeID, h.Address, releases.Oldest, releases.Guide)
+		"or stop all older nodes, and start them with this release; see %s", h.NodeID, h.Address, admin.OldestRelease, admin.UpgradeGuide)
 }
 
 func refuseRemoved(id store.Identity) *RefusedError {

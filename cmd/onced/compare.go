@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/internal/terminal"
 )
 

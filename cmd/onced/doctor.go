@@ -14,9 +14,9 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/doctor"
+	"github.com/onced/onced/internal/admin"
 )
 
 type doctorCommand struct {
@@ -59,7 +59,7 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 	f.AddFindings(statuses)
 	f.Twins = survey.Twins(status.ClusterID)
 	for i, node := range nodes {
-		var d onced.Diagnosis
+		var d admin.Diagnosis
 		if errs[i] == nil && !f.HasNode(statuses[i].ClusterID, statuses[i].NodeID) {
 			d, errs[i] = diagnose(ctx, node)
 		}
@@ -70,11 +70,11 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 		}
 		f.APIs = append(f.APIs, doctor.API{URL: node.URL, Err: withoutURL(errs[i])})
 	}
-	slices.SortStableFunc(f.Nodes, func(a, b onced.NodeDiagnosis) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	slices.SortStableFunc(f.Nodes, func(a, b admin.NodeDiagnosis) int { return cmp.Compare(a.NodeID, b.NodeID) })
 
 	var others []cli.NodeAPI
 	for _, m := range f.Status.Members {
-		listed := slices.ContainsFunc(statuses, func(s onced.ClusterStatus) bool { return s.NodeID == m.ID }) ||
+		listed := slices.ContainsFunc(statuses, func(s admin.ClusterStatus) bool { return s.NodeID == m.ID }) ||
 			slices.ContainsFunc(nodes, func(n cli.NodeAPI) bool { return n.URL == m.API })
 		if m.API != "" && !listed {
 			others = append(others, nodes[0].Other(m.API)) // The token goes only to --nodes.
@@ -88,7 +88,7 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 }
 
 // diagnose returns what a node and the other members have measured.
-func diagnose(ctx context.Context, n cli.NodeAPI) (d onced.Diagnosis, err error) {
+func diagnose(ctx context.Context, n cli.NodeAPI) (d admin.Diagnosis, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // twice the node's own limit
 	defer cancel()
 	response, err := n.Open(ctx, http.MethodGet, "/v1/cluster/diagnosis", nil)

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/routelist"
 )
 
 type gapCommand struct {
@@ -25,7 +25,7 @@ type gapEnd struct {
 
 // Run describes the consequences, asks for confirmation, and ends the gaps.
 func (c *gapEnd) Run(a *cli.App) error {
-	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
+	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
@@ -50,7 +50,7 @@ func (c *gapEnd) Run(a *cli.App) error {
 }
 
 // choose returns the routes whose gap ends, or whose guard is still blind after it. A cluster can have a gap without routes.
-func (c *gapEnd) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
+func (c *gapEnd) choose(l *routelist.RouteList) ([]*routelist.RouteState, error) {
 	all, blind := l.InGap(), l.BlindGuards()
 	for _, s := range blind {
 		if !slices.Contains(all, s) {
@@ -73,19 +73,19 @@ func (c *gapEnd) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 }
 
 // end ends the gaps, unless one of them is newer than the list that the operator has seen.
-func (c *gapEnd) end(ctx context.Context, table onced.RouteTable, seen *onced.RouteList) error {
+func (c *gapEnd) end(ctx context.Context, table routelist.RouteTable, seen *routelist.RouteList) error {
 	l, err := table.ListRoutes(ctx)
 	if err != nil {
 		return err
 	}
-	if l.Gap.Since > seen.Now || slices.ContainsFunc(l.Routes, func(s onced.RouteState) bool { return s.Gap.Since > seen.Now }) {
+	if l.Gap.Since > seen.Now || slices.ContainsFunc(l.Routes, func(s routelist.RouteState) bool { return s.Gap.Since > seen.Now }) {
 		return cli.Refuse(errors.New("nothing was changed, because another gap has opened in the meantime: run the command again"))
 	}
 	return table.EndGaps(ctx, c.Digests)
 }
 
 // describeGapEnd says which protection the routes lose.
-func describeGapEnd(l *onced.RouteList, routes []*onced.RouteState) string {
+func describeGapEnd(l *routelist.RouteList, routes []*routelist.RouteState) string {
 	var w strings.Builder
 	if len(routes) == 0 {
 		return "No route has the gap at the moment. After it ends, routes that gateways announce later\ndo not get it either, so their lookups do not protect keys that the cluster lacks.\n"
@@ -96,10 +96,10 @@ func describeGapEnd(l *onced.RouteList, routes []*onced.RouteState) string {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", s.ID, cli.Printable(s.Match), s.Gap.Cause, remaining(l, s.Gap.Until), yesNo(s.Lookup))
 	}
 	t.Flush()
-	if slices.ContainsFunc(l.BlindGuards(), func(s *onced.RouteState) bool { return slices.Contains(routes, s) }) {
+	if slices.ContainsFunc(l.BlindGuards(), func(s *routelist.RouteState) bool { return slices.Contains(routes, s) }) {
 		w.WriteString("\nThe status will no longer warn that guards lack the lost keys. Unless you have\nimported them with their labels, a new key can PAY THEIR ORDERS AGAIN.\n")
 	}
-	if !slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return s.Lookup }) {
+	if !slices.ContainsFunc(routes, func(s *routelist.RouteState) bool { return s.Lookup }) {
 		w.WriteString("\nThese routes have no lookup, so the gap does not protect them now. After it ends,\na lookup that you add will not protect the keys that the cluster lacks either.\n")
 		return w.String()
 	}

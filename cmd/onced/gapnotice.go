@@ -4,19 +4,19 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // printNewGap says what happens to the retries of the keys that a restored or recovered cluster lacks. l lists the
 // routes that the new cluster starts with. It can be nil.
-func printNewGap(w io.Writer, l *onced.RouteList) {
+func printNewGap(w io.Writer, l *routelist.RouteList) {
 	fmt.Fprint(w, `
 The cluster starts with a gap: operations may have run that it has no record of.
 For one retention period, routes with a lookup ask their service before they run
 a key. `)
 	if l == nil {
-		l = &onced.RouteList{}
+		l = &routelist.RouteList{}
 	}
 	routes := l.InGap()
 	if wait := l.Wait(routes...); wait > 0 {

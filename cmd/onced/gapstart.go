@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -22,7 +22,7 @@ type gapStart struct {
 
 // Run describes the consequences, asks for confirmation, and starts the gaps.
 func (c *gapStart) Run(a *cli.App) error {
-	return withRoutes(a, &c.ClusterFlags, func(_ context.Context, _ onced.RouteTable, l *onced.RouteList) error {
+	return withRoutes(a, &c.ClusterFlags, func(_ context.Context, _ routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
@@ -48,9 +48,9 @@ func (c *gapStart) Run(a *cli.App) error {
 }
 
 // choose returns the routes that get a gap. They need not be running, because no gateway can claim them during an outage.
-func (c *gapStart) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
+func (c *gapStart) choose(l *routelist.RouteList) ([]*routelist.RouteState, error) {
 	if len(c.Digests) == 0 {
-		routes := cli.RoutesWhere(l, func(s *onced.RouteState) bool { return s.Status == onced.RouteActive })
+		routes := cli.RoutesWhere(l, func(s *routelist.RouteState) bool { return s.Status == routelist.RouteActive })
 		if len(routes) == 0 {
 			return nil, cli.Refuse(errors.New("no gateway has announced a route; for middleware, import the missing keys instead"))
 		}
@@ -58,7 +58,7 @@ func (c *gapStart) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	}
 	routes, err := routesByDigest(l, c.Digests)
 	for _, s := range routes {
-		if s.Status != onced.RouteActive {
+		if s.Status != routelist.RouteActive {
 			return nil, cli.Refuse(fmt.Errorf("nothing was changed, because %s is %s: onced routes shows which routes are running", s.ID, s.Status))
 		}
 	}
@@ -67,7 +67,7 @@ func (c *gapStart) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 
 // describeGapStart says what the gap protects, and what it costs. It cannot tell which routes have a lookup, because
 // a gateway announces none while it observes.
-func describeGapStart(routes []*onced.RouteState) string {
+func describeGapStart(routes []*routelist.RouteState) string {
 	var w strings.Builder
 	t := cli.NewTable(&w)
 	fmt.Fprintln(t, "DIGEST\tSERVICE\tROUTE")

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestStatusUnfinished checks that unfinished operations are not counted as unknown outcomes.
 func TestStatusUnfinished(t *testing.T) {
-	status := onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Role: "leader", Voter: true}},
-		UnknownKeys: []onced.UnknownKeys{{Route: "POST /checkout", Count: 3, Unfinished: 3, Since: onced.InstantOf(time.Now().Add(-10 * time.Minute))}}}
+	status := admin.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []admin.Member{{ID: "n1", Role: "leader", Voter: true}},
+		UnknownKeys: []admin.UnknownKeys{{Route: "POST /checkout", Count: 3, Unfinished: 3, Since: onced.InstantOf(time.Now().Add(-10 * time.Minute))}}}
 	show := func() string {
 		r, _ := newStatusReport(surveyOf(status))
 		var out strings.Builder

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 )
 
 type membersCommand struct {
@@ -24,13 +24,13 @@ type membersList struct {
 
 // Run prints the members.
 func (c *membersList) Run(a *cli.App) error {
-	var status onced.ClusterStatus
+	var status admin.ClusterStatus
 	err := c.TryNodes(a, func(n cli.NodeAPI) error { return n.Call(a.Ctx, http.MethodGet, "/v1/cluster", nil, &status) })
 	if err != nil {
 		return err
 	}
 	if c.JSON() {
-		return json.NewEncoder(a.Stdout).Encode(map[string][]onced.Member{"members": status.Members})
+		return json.NewEncoder(a.Stdout).Encode(map[string][]admin.Member{"members": status.Members})
 	}
 	t := cli.NewTable(a.Stdout)
 	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -28,7 +29,7 @@ type routesList struct {
 
 // Run prints the routes, followed by the changes that need an operator.
 func (c *routesList) Run(a *cli.App) error {
-	return withRoutes(a, &c.ClusterFlags, func(_ context.Context, _ onced.RouteTable, l *onced.RouteList) error {
+	return withRoutes(a, &c.ClusterFlags, func(_ context.Context, _ routelist.RouteTable, l *routelist.RouteList) error {
 		if c.JSON() {
 			return json.NewEncoder(a.Stdout).Encode(l)
 		}
@@ -36,7 +37,7 @@ func (c *routesList) Run(a *cli.App) error {
 			fmt.Fprintln(a.Stdout, "No gateway has announced a route. The cluster does not know those of middleware, or of gateways from earlier releases.")
 			return nil
 		}
-		routes := cli.RoutesWhere(l, func(*onced.RouteState) bool { return true })
+		routes := cli.RoutesWhere(l, func(*routelist.RouteState) bool { return true })
 		t := cli.NewTable(a.Stdout)
 		fmt.Fprintln(t, "DIGEST\tSERVICE\tROUTE\tSTATE\tLOOKUP\tKEYS LIVE\tGAP")
 		for _, s := range routes {
@@ -57,7 +58,7 @@ func (c *routesList) Run(a *cli.App) error {
 }
 
 // withRoutes calls do with the cluster's table and its routes, which lack the digests of secrets.
-func withRoutes(a *cli.App, c *cli.ClusterFlags, do func(context.Context, onced.RouteTable, *onced.RouteList) error) error {
+func withRoutes(a *cli.App, c *cli.ClusterFlags, do func(context.Context, routelist.RouteTable, *routelist.RouteList) error) error {
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
 		l, err := k.ListRoutes(ctx)
 		if err != nil {
@@ -71,16 +72,16 @@ func withRoutes(a *cli.App, c *cli.ClusterFlags, do func(context.Context, onced.
 }
 
 // routesByDigest returns the routes that the arguments of a command name.
-func routesByDigest(l *onced.RouteList, digests []string) ([]*onced.RouteState, error) {
+func routesByDigest(l *routelist.RouteList, digests []string) ([]*routelist.RouteState, error) {
 	for _, digest := range digests {
 		if l.Find(digest) == nil {
 			return nil, cli.Refuse(fmt.Errorf("the cluster knows no route with the digest %.40q: onced routes lists them", digest))
 		}
 	}
-	return cli.RoutesWhere(l, func(s *onced.RouteState) bool { return slices.Contains(digests, s.ID) }), nil
+	return cli.RoutesWhere(l, func(s *routelist.RouteState) bool { return slices.Contains(digests, s.ID) }), nil
 }
 
-func digestsOf(routes []*onced.RouteState) (digests []string) {
+func digestsOf(routes []*routelist.RouteState) (digests []string) {
 	for _, s := range routes {
 		digests = append(digests, s.ID)
 	}
@@ -88,12 +89,12 @@ func digestsOf(routes []*onced.RouteState) (digests []string) {
 }
 
 // stateOfRoute says what gateways do with the settings of a route.
-func stateOfRoute(l *onced.RouteList, s *onced.RouteState) string {
+func stateOfRoute(l *routelist.RouteList, s *routelist.RouteState) string {
 	var states []string
 	switch {
 	case l.Running(s):
 		states = append(states, "running")
-	case s.Status == onced.RouteRetired:
+	case s.Status == routelist.RouteRetired:
 		states = append(states, "retired")
 	case !l.Requested(s):
 		states = append(states, "unused")
@@ -108,14 +109,14 @@ func stateOfRoute(l *onced.RouteList, s *onced.RouteState) string {
 }
 
 // remaining says how long a period lasts, or returns "-" if it is over.
-func remaining(l *onced.RouteList, until onced.Instant) string {
+func remaining(l *routelist.RouteList, until onced.Instant) string {
 	if until <= l.Now {
 		return "-"
 	}
 	return "for " + cli.FormatDuration(max(time.Second, until.Sub(l.Now)))
 }
 
-func printSettings(w io.Writer, s *onced.RouteState) {
+func printSettings(w io.Writer, s *routelist.RouteState) {
 	fmt.Fprintf(w, "\n%s has these settings:\n", s.ID)
 	t := cli.NewTable(w)
 	for _, setting := range s.Settings {

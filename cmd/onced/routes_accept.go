@@ -11,8 +11,8 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/terminal"
 )
@@ -26,12 +26,12 @@ type routesAccept struct {
 
 // Run describes the consequences, asks for confirmation, and accepts the changes.
 func (c *routesAccept) Run(a *cli.App) error {
-	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
+	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
 		}
-		request := onced.AcceptRequest{Digests: digestsOf(routes), DryRun: true}
+		request := routelist.AcceptRequest{Digests: digestsOf(routes), DryRun: true}
 		plan, err := table.AcceptRoutes(ctx, request)
 		if err != nil {
 			return err
@@ -60,7 +60,7 @@ func (c *routesAccept) Run(a *cli.App) error {
 			return json.NewEncoder(a.Stdout).Encode(map[string]any{"accepted": confirmed, "routes": plan})
 		case confirmed:
 			rest := "."
-			if slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return opensGap(s, l.Hides(s.Claim())) }) {
+			if slices.ContainsFunc(routes, func(s *routelist.RouteState) bool { return opensGap(s, l.Hides(s.Claim())) }) {
 				rest = afterGap
 			}
 			fmt.Fprintf(a.Stdout, afterAcceptance, english.Plural(len(plan), "change", ""), rest)
@@ -80,7 +80,7 @@ gateways of earlier releases until you upgrade them. onced status shows the gap.
 
 // acceptPlan accepts the routes, unless the plan is out of date because the operator took a while to answer. It updates
 // the routes in the plan.
-func acceptPlan(ctx context.Context, table onced.RouteTable, before *onced.RouteList, routes []*onced.RouteState, plan []onced.Acceptance) error {
+func acceptPlan(ctx context.Context, table routelist.RouteTable, before *routelist.RouteList, routes []*routelist.RouteState, plan []routelist.Acceptance) error {
 	now, err := table.ListRoutes(ctx)
 	if err != nil {
 		return err
@@ -88,13 +88,13 @@ func acceptPlan(ctx context.Context, table onced.RouteTable, before *onced.Route
 	for _, was := range routes {
 		shown := before.Hides(was.Claim())
 		s := now.Find(was.ID)
-		if s == nil || s.Lookup != was.Lookup || slices.ContainsFunc(now.Hides(s.Claim()), func(h *onced.RouteState) bool {
+		if s == nil || s.Lookup != was.Lookup || slices.ContainsFunc(now.Hides(s.Claim()), func(h *routelist.RouteState) bool {
 			return !slices.Contains(digestsOf(shown), h.ID)
 		}) {
 			return cli.Refuse(fmt.Errorf("nothing was changed, because %s has changed in the meantime: run the command again", cli.Printable(was.Title())))
 		}
 	}
-	accepted, err := table.AcceptRoutes(ctx, onced.AcceptRequest{Digests: digestsOf(routes)})
+	accepted, err := table.AcceptRoutes(ctx, routelist.AcceptRequest{Digests: digestsOf(routes)})
 	for i := range min(len(accepted), len(plan)) {
 		plan[i].Route = accepted[i].Route
 	}
@@ -102,12 +102,14 @@ func acceptPlan(ctx context.Context, table onced.RouteTable, before *onced.Route
 }
 
 // choose returns the settings to accept. It refuses to guess which of several changes the operator means.
-func (c *routesAccept) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
+func (c *routesAccept) choose(l *routelist.RouteList) ([]*routelist.RouteState, error) {
 	if len(c.Digests) > 0 {
 		return c.chooseByDigest(l)
 	}
-	requested := cli.RoutesWhere(l, func(s *onced.RouteState) bool { return l.Requested(s) && (c.Service == "" || s.Service == c.Service) })
-	routes := slices.DeleteFunc(slices.Clone(requested), func(s *onced.RouteState) bool { return s.Status == onced.RouteRetired })
+	requested := cli.RoutesWhere(l, func(s *routelist.RouteState) bool {
+		return l.Requested(s) && (c.Service == "" || s.Service == c.Service)
+	})
+	routes := slices.DeleteFunc(slices.Clone(requested), func(s *routelist.RouteState) bool { return s.Status == routelist.RouteRetired })
 	switch {
 	case len(requested) == 0 && c.Service != "":
 		return nil, cli.Refuse(fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.Service))
@@ -116,7 +118,7 @@ func (c *routesAccept) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	case len(routes) == 0:
 		return nil, cli.Refuse(fmt.Errorf("nothing to accept: gateways ask only for retired settings, so give them the new ones; "+
 			"to go back instead, name the digests after onced routes accept: %s", listChoices(requested)))
-	case slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return s.Service != routes[0].Service }):
+	case slices.ContainsFunc(routes, func(s *routelist.RouteState) bool { return s.Service != routes[0].Service }):
 		return nil, cli.Refuse(fmt.Errorf("several services ask for changes, so choose with --service NAME, or name the digests: %s", listChoices(routes)))
 	case routes[0].Service == "" && len(routes) > 1:
 		return nil, cli.Refuse(fmt.Errorf("gateways without a service name ask for several changes, which may belong to different services, "+
@@ -125,7 +127,7 @@ func (c *routesAccept) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	return routes, checkCompeting(routes)
 }
 
-func (c *routesAccept) chooseByDigest(l *onced.RouteList) ([]*onced.RouteState, error) {
+func (c *routesAccept) chooseByDigest(l *routelist.RouteList) ([]*routelist.RouteState, error) {
 	routes, err := routesByDigest(l, c.Digests)
 	if err != nil {
 		return nil, err
@@ -142,7 +144,7 @@ func (c *routesAccept) chooseByDigest(l *onced.RouteList) ([]*onced.RouteState, 
 }
 
 // checkCompeting returns a refusal if a route occurs with different settings. routes must be ordered by service and name.
-func checkCompeting(routes []*onced.RouteState) error {
+func checkCompeting(routes []*routelist.RouteState) error {
 	for i, s := range routes[1:] {
 		if other := routes[i]; s.Service == other.Service && s.Name == other.Name && s.Service != "" {
 			return cli.Refuse(fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
@@ -154,7 +156,7 @@ func checkCompeting(routes []*onced.RouteState) error {
 }
 
 // listChoices names routes with their digests in one line.
-func listChoices(routes []*onced.RouteState) string {
+func listChoices(routes []*routelist.RouteState) string {
 	const limit = 10
 	var texts []string
 	for _, s := range routes[:min(len(routes), limit)] {
@@ -167,12 +169,12 @@ func listChoices(routes []*onced.RouteState) string {
 }
 
 // describeAcceptance prints the consequences of accepting s, which belongs to l.
-func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a onced.Acceptance) {
+func describeAcceptance(w io.Writer, l *routelist.RouteList, s *routelist.RouteState, a routelist.Acceptance) {
 	hidden := l.Hides(s.Claim())
 	var changes []string
 	for _, old := range hidden {
 		for _, name := range s.Changes(&old.Route) {
-			if text := cli.Printable(onced.DescribeChange(name, &old.Route, &s.Route)); !slices.Contains(changes, text) {
+			if text := cli.Printable(routelist.DescribeChange(name, &old.Route, &s.Route)); !slices.Contains(changes, text) {
 				changes = append(changes, text)
 			}
 		}
@@ -192,15 +194,15 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	row("changes", changes...)
 	row("hides", keys)
 	row("their retries", fateOfRetries(s, hidden, a)...)
-	if harm := s.GuardHarm(hidden); harm != "" && s.Setting(onced.SettingPays) != "" {
+	if harm := s.GuardHarm(hidden); harm != "" && s.Setting(routelist.SettingPays) != "" {
 		row("their guard", "IS LOST: "+harm)
 	} else if harm != "" {
 		row("their guard", "IS LOST: "+harm, "no lookup prevents that, because the service has never seen a new key")
 	}
 	if gap := a.Route.Gap; s.Lookup && opensGap(s, hidden) {
-		atStart := onced.RouteList{Now: gap.Since}
+		atStart := routelist.RouteList{Now: gap.Since}
 		status := "503"
-		if s.Setting(onced.SettingPays) != "" {
+		if s.Setting(routelist.SettingPays) != "" {
 			status = "409"
 		}
 		row("new keys", "wait for "+atStart.Wait(&a.Route).String()+" (they get "+status+"), until no attempt with the old settings can be running")
@@ -212,21 +214,21 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 }
 
 // opensGap reports whether accepting s gives it a gap.
-func opensGap(s *onced.RouteState, hidden []*onced.RouteState) bool {
-	return slices.ContainsFunc(hidden, func(old *onced.RouteState) bool { return !s.ChangesOnlyGuards(&old.Route) })
+func opensGap(s *routelist.RouteState, hidden []*routelist.RouteState) bool {
+	return slices.ContainsFunc(hidden, func(old *routelist.RouteState) bool { return !s.ChangesOnlyGuards(&old.Route) })
 }
 
 // fateOfRetries says, in short lines, what happens to the retries of hidden keys.
-func fateOfRetries(s *onced.RouteState, hidden []*onced.RouteState, a onced.Acceptance) []string {
+func fateOfRetries(s *routelist.RouteState, hidden []*routelist.RouteState, a routelist.Acceptance) []string {
 	switch {
 	case !opensGap(s, hidden):
 		return []string{"do not run again, because they still find their records"}
-	case !slices.ContainsFunc(hidden, func(old *onced.RouteState) bool { return s.MovesKeys(&old.Route) }):
+	case !slices.ContainsFunc(hidden, func(old *routelist.RouteState) bool { return s.MovesKeys(&old.Route) }):
 		return []string{"do not run again, because they still find their records",
 			"if the fingerprint differs now, they are refused with the advice to stop"}
-	case s.Lookup && s.Setting(onced.SettingPays) != "":
+	case s.Lookup && s.Setting(routelist.SettingPays) != "":
 		return []string{"do not run again if the lookup says that their order is paid"}
-	case slices.Contains(a.Changes, onced.SettingKeyFrom):
+	case slices.Contains(a.Changes, routelist.SettingKeyFrom):
 		return []string{"RUN AGAIN: no lookup protects them after a change of key_from"}
 	case !a.Route.Lookup:
 		return []string{"RUN AGAIN: the route has no lookup that protects them", "to prevent that, add one before you accept; see docs/lookups.md"}

@@ -6,44 +6,44 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func TestGapEndAfterItsTime(t *testing.T) {
 	s := changeOf("a", "POST /pay", "scope", "route")[0]
-	s.Settings = append(s.Settings, onced.RouteSetting{Name: onced.SettingOncePer, Value: "order"})
-	s.Gap, s.GuardedUntil = onced.Gap{Cause: onced.GapRestore, Since: 1, Until: 2}, 9000
+	s.Settings = append(s.Settings, routelist.RouteSetting{Name: routelist.SettingOncePer, Value: "order"})
+	s.Gap, s.GuardedUntil = routelist.Gap{Cause: routelist.GapRestore, Since: 1, Until: 2}, 9000
 	for _, digests := range [][]string{nil, {s.ID}} {
-		if routes, err := (&gapEnd{Digests: digests}).choose(listOf([]onced.RouteState{s})); len(routes) != 1 || err != nil {
+		if routes, err := (&gapEnd{Digests: digests}).choose(listOf([]routelist.RouteState{s})); len(routes) != 1 || err != nil {
 			t.Errorf("with the digests %q, the warning about the guard cannot be ended: %v, %v", digests, routes, err)
 		}
 	}
 }
 
 // changeOf returns a list with a running route that has live keys, and one that a gateway asks for instead.
-func changeOf(service, match, setting, value string) []onced.RouteState {
-	route := onced.Route{Service: service, Name: match, Match: match, Settings: []onced.RouteSetting{
+func changeOf(service, match, setting, value string) []routelist.RouteState {
+	route := routelist.Route{Service: service, Name: match, Match: match, Settings: []routelist.RouteSetting{
 		{Name: "tenant", Value: "single"}, {Name: "secret", Value: "none"}, {Name: "scope", Value: "account"}, {Name: "key_from", Value: "header"}, {Name: "fingerprint", Value: "body"},
 	}}
-	old := onced.RouteState{Route: route, ID: route.Digest(), Status: onced.RouteActive, LiveUntil: 2000, SeenAt: 1000}
+	old := routelist.RouteState{Route: route, ID: route.Digest(), Status: routelist.RouteActive, LiveUntil: 2000, SeenAt: 1000}
 	route.Settings = slices.Clone(route.Settings)
-	route.Settings[slices.IndexFunc(route.Settings, func(s onced.RouteSetting) bool { return s.Name == setting })].Value = value
-	return []onced.RouteState{old, {Route: route, ID: route.Digest(), Status: onced.RouteWaiting, RefusedAt: 1000, Replaces: []string{old.ID}}}
+	route.Settings[slices.IndexFunc(route.Settings, func(s routelist.RouteSetting) bool { return s.Name == setting })].Value = value
+	return []routelist.RouteState{old, {Route: route, ID: route.Digest(), Status: routelist.RouteWaiting, RefusedAt: 1000, Replaces: []string{old.ID}}}
 }
 
-func listOf(states ...[]onced.RouteState) *onced.RouteList {
+func listOf(states ...[]routelist.RouteState) *routelist.RouteList {
 	all := slices.Concat(states...)
-	slices.SortFunc(all, func(a, b onced.RouteState) int { return strings.Compare(a.ID, b.ID) })
-	return &onced.RouteList{Now: 1000, Checked: true, Routes: slices.CompactFunc(all, func(a, b onced.RouteState) bool { return a.ID == b.ID })}
+	slices.SortFunc(all, func(a, b routelist.RouteState) int { return strings.Compare(a.ID, b.ID) })
+	return &routelist.RouteList{Now: 1000, Checked: true, Routes: slices.CompactFunc(all, func(a, b routelist.RouteState) bool { return a.ID == b.ID })}
 }
 
 func TestAcceptNeverGuesses(t *testing.T) {
 	pay, refund := changeOf("a", "POST /pay", "scope", "route"), changeOf("a", "POST /refund", "scope", "route")
 	rival, other := changeOf("a", "POST /pay", "secret", "x"), changeOf("b", "POST /pay", "scope", "route")
 	retired := changeOf("a", "POST /old", "scope", "route")
-	retired[1].Status = onced.RouteRetired
+	retired[1].Status = routelist.RouteRetired
 	for name, c := range map[string]struct {
-		list    *onced.RouteList
+		list    *routelist.RouteList
 		command routesAccept
 		want    []string
 		err     string
@@ -86,8 +86,8 @@ func TestFateOfRetries(t *testing.T) {
 		states := changeOf("a", "POST /pay", c.setting, "x")
 		states[0].Settings[0].Value, states[1].Settings[0].Value, states[1].Lookup = c.tenant, c.tenant, c.lookup
 		states[1].SharedLookup = c.tenant != "single"
-		a := onced.Acceptance{Route: states[1], Changes: []string{c.setting}, Protected: c.lookup && c.setting != "key_from"}
-		a.Route.Gap = onced.Gap{Since: 1000, QuietAt: 61_100, Until: 100_000}
+		a := routelist.Acceptance{Route: states[1], Changes: []string{c.setting}, Protected: c.lookup && c.setting != "key_from"}
+		a.Route.Gap = routelist.Gap{Since: 1000, QuietAt: 61_100, Until: 100_000}
 		var text strings.Builder
 		if describeAcceptance(&text, listOf(states), &states[1], a); !strings.Contains(text.String(), c.want) {
 			t.Errorf("%+v: got\n%s", c, &text)
@@ -97,18 +97,18 @@ func TestFateOfRetries(t *testing.T) {
 
 // changedTable is a cluster whose routes have changed while an operator was reading. Any write panics.
 type changedTable struct {
-	onced.RouteTable
-	list *onced.RouteList
+	routelist.RouteTable
+	list *routelist.RouteList
 }
 
-func (c changedTable) ListRoutes(context.Context) (onced.RouteList, error) { return *c.list, nil }
+func (c changedTable) ListRoutes(context.Context) (routelist.RouteList, error) { return *c.list, nil }
 
 func TestConfirmationIsForWhatWasShown(t *testing.T) {
 	pay, rival := changeOf("a", "POST /pay", "scope", "route"), changeOf("a", "POST /pay", "key_from", "x")
 	shown := listOf(pay)
-	rival[1].Status, rival[1].LiveUntil, rival[1].Gap = onced.RouteActive, 2000, onced.Gap{Since: 1001, Until: 2000}
+	rival[1].Status, rival[1].LiveUntil, rival[1].Gap = routelist.RouteActive, 2000, routelist.Gap{Since: 1001, Until: 2000}
 	table := changedTable{list: listOf(pay, rival)}
-	for _, err := range []error{acceptPlan(t.Context(), table, shown, []*onced.RouteState{&pay[1]}, nil), new(gapEnd).end(t.Context(), table, shown)} {
+	for _, err := range []error{acceptPlan(t.Context(), table, shown, []*routelist.RouteState{&pay[1]}, nil), new(gapEnd).end(t.Context(), table, shown)} {
 		if err == nil || !strings.Contains(err.Error(), "in the meantime") {
 			t.Errorf("got the error %v", err)
 		}

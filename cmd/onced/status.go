@@ -14,9 +14,9 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/reports"
 )
 
 type statusCommand struct {
@@ -74,11 +74,11 @@ func fetchStatus(a *cli.App, c *cli.ClusterFlags) (statusReport, error) {
 }
 
 // healthExit contains the errors with which onced status ends.
-var healthExit = map[onced.Health]error{onced.Degraded: cli.ExitCode(cli.ExitDegraded), onced.NoMajority: cli.ExitCode(cli.ExitFailed)}
+var healthExit = map[admin.Health]error{admin.Degraded: cli.ExitCode(cli.ExitDegraded), admin.NoMajority: cli.ExitCode(cli.ExitFailed)}
 
 // statusReport is the output of onced status.
 type statusReport struct {
-	onced.ClusterStatus
+	admin.ClusterStatus
 
 	notes   []string // why nodes did not respond
 	refusal error    // why other commands refuse to choose a cluster; the status may then be that of a stray node
@@ -108,7 +108,7 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 		return r, false
 	}
 	if len(r.Members) == 0 {
-		r.Members = []onced.Member{{ID: r.NodeID, Role: r.Role}}
+		r.Members = []admin.Member{{ID: r.NodeID, Role: r.Role}}
 	}
 	if len(empty) > 0 {
 		r.Problems = append(r.Problems, "no node that responds has any data: "+strings.Join(empty, ", "))
@@ -116,7 +116,7 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 	if r.refusal != nil {
 		r.Problems = slices.Insert(r.Problems, 0, r.refusal.Error())
 		if survey.Pin != "" { // The cluster is known, and none of its nodes responds.
-			r.Health = onced.NoMajority
+			r.Health = admin.NoMajority
 		}
 	}
 	if twins := survey.Twins(shown); twins != "" {
@@ -126,7 +126,7 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 		switch {
 		case errs[i] != nil:
 			r.notes = append(r.notes, "no response: "+cli.ErrorLine(errs[i]))
-			if !slices.ContainsFunc(r.Members, onced.Member.Down) { // otherwise, it is probably the address of that member
+			if !slices.ContainsFunc(r.Members, admin.Member.Down) { // otherwise, it is probably the address of that member
 				r.Problems = append(r.Problems, nodes[i].URL+" does not respond")
 			}
 		case s.ClusterID == r.ClusterID && isVoter(s, s.NodeID) && !slices.ContainsFunc(r.Members, cli.Named(s.NodeID)):
@@ -140,9 +140,9 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 				"stop that node, and keep its data directory, because it may hold keys that this cluster lacks", s.NodeID, nodes[i].URL, s.ClusterID))
 		}
 	}
-	slices.SortFunc(r.Members, func(a, b onced.Member) int { return cmp.Compare(a.ID, b.ID) })
-	if len(r.Problems) > 0 && r.Health == onced.Healthy {
-		r.Health = onced.Degraded
+	slices.SortFunc(r.Members, func(a, b admin.Member) int { return cmp.Compare(a.ID, b.ID) })
+	if len(r.Problems) > 0 && r.Health == admin.Healthy {
+		r.Health = admin.Degraded
 	}
 	return r, true
 }
@@ -162,14 +162,14 @@ func emptyNodes(survey cli.Survey) (names []string) {
 	return slices.Compact(names)
 }
 
-func isVoter(s onced.ClusterStatus, id string) bool {
+func isVoter(s admin.ClusterStatus, id string) bool {
 	i := slices.IndexFunc(s.Members, cli.Named(id))
 	return i >= 0 && s.Members[i].Voter
 }
 
 // knowledge rates how much a node knows about the cluster. The leader knows most. A node that cannot reach the others
 // knows little.
-func knowledge(s onced.ClusterStatus) int {
+func knowledge(s admin.ClusterStatus) int {
 	switch {
 	case s.Role == "leader":
 		return 3
@@ -186,7 +186,7 @@ func (r *statusReport) stuckKeys() (texts []string) {
 	unknown, unfinished, resuming, stopped := 0, 0, 0, 0
 	for _, keys := range r.UnknownKeys {
 		stopped += keys.Stopped
-		if onced.StaysUnknown(keys.Since, time.Now()) {
+		if admin.StaysUnknown(keys.Since, time.Now()) {
 			unknown += keys.Count - keys.Unfinished
 			unfinished += awaitingRetry(keys)
 			resuming += keys.Resuming
@@ -208,17 +208,17 @@ func (r *statusReport) stuckKeys() (texts []string) {
 }
 
 // awaitingRetry counts the unfinished operations without a name.
-func awaitingRetry(k onced.UnknownKeys) int { return k.Unfinished - k.Resuming - k.Stopped }
+func awaitingRetry(k admin.UnknownKeys) int { return k.Unfinished - k.Resuming - k.Stopped }
 
 // print prints the report for people.
 func (r *statusReport) print(w io.Writer) error {
 	switch r.Health {
-	case onced.NoMajority:
+	case admin.NoMajority:
 		fmt.Fprintln(w, "NO MAJORITY: protected requests are refused")
 		for _, problem := range r.Problems {
 			fmt.Fprintln(w, cli.OneLine(problem))
 		}
-	case onced.Degraded:
+	case admin.Degraded:
 		fmt.Fprintf(w, "degraded: %s\n", cli.OneLine(strings.Join(r.Problems, "; ")))
 	default:
 		fmt.Fprint(w, "healthy")
@@ -229,7 +229,7 @@ func (r *statusReport) print(w io.Writer) error {
 	}
 	var hints []string
 	for _, hint := range r.Hints {
-		if strings.HasPrefix(hint, onced.HintWarning) { // It comes first, because operations can run twice.
+		if strings.HasPrefix(hint, reports.HintWarning) { // It comes first, because operations can run twice.
 			fmt.Fprintf(w, "\n%s\n", cli.OneLine(hint))
 		} else {
 			hints = append(hints, hint)
@@ -286,14 +286,14 @@ func (r *statusReport) printBackup(w io.Writer) {
 
 // printUnknownKeys prints the numbers of unknown keys and of unfinished operations by route, and the commands that list them.
 func (r *statusReport) printUnknownKeys(w io.Writer) {
-	r.printByRoute(w, "UNKNOWN KEYS", func(k onced.UnknownKeys) int { return k.Count - k.Unfinished },
+	r.printByRoute(w, "UNKNOWN KEYS", func(k admin.UnknownKeys) int { return k.Count - k.Unfinished },
 		"These operations may or may not have happened.", "--state unknown")
 	r.printGroups(w)
 	r.printByRoute(w, "UNFINISHED", awaitingRetry,
 		"These operations have started some of their steps, and continue when a client retries.", "--unfinished")
-	r.printByRoute(w, "RESUMING", func(k onced.UnknownKeys) int { return k.Resuming },
+	r.printByRoute(w, "RESUMING", func(k admin.UnknownKeys) int { return k.Resuming },
 		"These operations are being resumed. If one keeps failing, the log of its service says why.", "--unfinished")
-	r.printByRoute(w, "STOPPED", func(k onced.UnknownKeys) int { return k.Stopped },
+	r.printByRoute(w, "STOPPED", func(k admin.UnknownKeys) int { return k.Stopped },
 		"These operations wait for a person, and onced keys get says what each one needs.", "--unfinished")
 }
 
@@ -313,8 +313,8 @@ func (r *statusReport) printGroups(w io.Writer) {
 }
 
 // printByRoute prints the routes whose count is not 0. filter is the flag with which onced keys list shows their keys.
-func (r *statusReport) printByRoute(w io.Writer, title string, count func(onced.UnknownKeys) int, meaning, filter string) {
-	routes := slices.DeleteFunc(slices.Clone(r.UnknownKeys), func(k onced.UnknownKeys) bool { return count(k) == 0 })
+func (r *statusReport) printByRoute(w io.Writer, title string, count func(admin.UnknownKeys) int, meaning, filter string) {
+	routes := slices.DeleteFunc(slices.Clone(r.UnknownKeys), func(k admin.UnknownKeys) bool { return count(k) == 0 })
 	if len(routes) == 0 {
 		return
 	}
@@ -340,7 +340,7 @@ func (r *statusReport) printUnconfirmedOrders(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "\nwarning: %s unconfirmed; see docs/troubleshooting.md#an-order-is-unconfirmed\nIn each case, %s.\n",
-		english.Plural(orders.Count, "order is", "orders are"), incident.UnconfirmedAdvice)
+		english.Plural(orders.Count, "order is", "orders are"), admin.UnconfirmedAdvice)
 	t := cli.NewTable(w)
 	for _, o := range orders.Latest {
 		fmt.Fprintf(t, "  %s ago\t%s\tonced keys list --tenant=%s --digest=%s\n", cli.FormatDuration(time.Since(o.Since.Time())),

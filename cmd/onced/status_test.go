@@ -7,10 +7,12 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // surveyOf returns a survey in which each node has responded.
-func surveyOf(statuses ...onced.ClusterStatus) cli.Survey {
+func surveyOf(statuses ...admin.ClusterStatus) cli.Survey {
 	s := cli.Survey{Statuses: statuses, Errs: make([]error, len(statuses))}
 	for _, status := range statuses {
 		s.Nodes = append(s.Nodes, cli.NodeAPI{URL: "http://" + status.NodeID})
@@ -20,13 +22,13 @@ func surveyOf(statuses ...onced.ClusterStatus) cli.Survey {
 
 // TestStatusOfNodeFromBeforeGrowth lists a node that has returned with data from the time when it was the only member.
 func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
-	members := []onced.Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: true}}
-	statuses := []onced.ClusterStatus{
-		{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Members: members[:1], Health: onced.Healthy},
-		{ClusterID: "c", NodeID: "n2", Role: "candidate", Members: members, Health: onced.Degraded},
+	members := []admin.Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: true}}
+	statuses := []admin.ClusterStatus{
+		{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Members: members[:1], Health: admin.Healthy},
+		{ClusterID: "c", NodeID: "n2", Role: "candidate", Members: members, Health: admin.Degraded},
 	}
 	r, _ := newStatusReport(surveyOf(statuses...))
-	if r.Health != onced.Degraded || !strings.Contains(strings.Join(r.Problems, ""), "n1 has returned with old data") {
+	if r.Health != admin.Degraded || !strings.Contains(strings.Join(r.Problems, ""), "n1 has returned with old data") {
 		t.Errorf("%s: %q", r.Health, r.Problems)
 	}
 }
@@ -34,8 +36,8 @@ func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
 // TestStatusUnknownKeys checks that unknown keys are shown, although the cluster is healthy.
 func TestStatusUnknownKeys(t *testing.T) {
 	ago := func(d time.Duration) onced.Instant { return onced.InstantOf(time.Now().Add(-d)) }
-	status := onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Role: "leader", Voter: true}}}
-	show := func(first string, keys ...onced.UnknownKeys) string {
+	status := admin.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []admin.Member{{ID: "n1", Role: "leader", Voter: true}}}
+	show := func(first string, keys ...admin.UnknownKeys) string {
 		status.UnknownKeys = keys
 		r, _ := newStatusReport(surveyOf(status))
 		var out strings.Builder
@@ -48,13 +50,13 @@ func TestStatusUnknownKeys(t *testing.T) {
 	if got := show("healthy"); strings.Contains(got, command) || strings.Contains(got, lookup) {
 		t.Errorf("without unknown keys:\n%s", got)
 	}
-	recent := onced.UnknownKeys{Count: 1, Since: ago(90 * time.Second)}
+	recent := admin.UnknownKeys{Count: 1, Since: ago(90 * time.Second)}
 	got := show("healthy", recent)
 	wantFields(t, got, "UNKNOWN KEYS OLDEST ROUTE\n1 1m -\n"+command)
 	if strings.Contains(got, lookup) {
 		t.Errorf("a lookup may still settle the key:\n%s", got)
 	}
-	got = show("healthy, but 12 operations must be settled by hand", onced.UnknownKeys{Route: "POST /pay", Count: 12, Since: ago(3*time.Hour + time.Minute)}, recent)
+	got = show("healthy, but 12 operations must be settled by hand", admin.UnknownKeys{Route: "POST /pay", Count: 12, Since: ago(3*time.Hour + time.Minute)}, recent)
 	wantFields(t, got, "12 3h1m POST /pay\n1 1m -\n"+command)
 	if !strings.Contains(got, lookup) {
 		t.Errorf("no hint about lookups:\n%s", got)
@@ -63,8 +65,8 @@ func TestStatusUnknownKeys(t *testing.T) {
 
 // TestStatusAfterRestore expects the warning below the first line, which scripts wait for.
 func TestStatusAfterRestore(t *testing.T) {
-	r, _ := newStatusReport(surveyOf(onced.ClusterStatus{
-		NodeID: "n1", Role: "leader", Leader: "n1", ClusterID: "a", Routes: &onced.RouteList{Gap: onced.Gap{Cause: onced.GapRestore}},
+	r, _ := newStatusReport(surveyOf(admin.ClusterStatus{
+		NodeID: "n1", Role: "leader", Leader: "n1", ClusterID: "a", Routes: &routelist.RouteList{Gap: routelist.Gap{Cause: routelist.GapRestore}},
 	}))
 	var out strings.Builder
 	err := r.print(&out)
@@ -80,18 +82,18 @@ func TestStatusAfterRestore(t *testing.T) {
 // TestStatusProblems checks problems that only the responses of several nodes show, and responses of older releases,
 // which contain no problems.
 func TestStatusProblems(t *testing.T) {
-	member := func(id, role string) onced.Member { return onced.Member{ID: id, Role: role, Voter: true} }
+	member := func(id, role string) admin.Member { return admin.Member{ID: id, Role: role, Voter: true} }
 	for _, tc := range []struct {
 		name, want string
-		statuses   []onced.ClusterStatus
+		statuses   []admin.ClusterStatus
 	}{
-		{"restarting", "NO MAJORITY: protected requests are refused\nn1 is starting: ", []onced.ClusterStatus{{NodeID: "n1", ClusterID: "a", Role: "starting"}}},
-		{"starting", "NO MAJORITY: protected requests are refused\nn1 has not found its cluster yet: ", []onced.ClusterStatus{{NodeID: "n1", Role: "starting"}}},
-		{"first node is disconnected", "degraded: n1 is down: ", []onced.ClusterStatus{
-			{NodeID: "n1", Role: "candidate", Members: []onced.Member{member("n1", "follower"), member("n2", "down"), member("n3", "down")}},
-			{NodeID: "n2", Role: "follower", Leader: "n3", Members: []onced.Member{member("n1", "down"), member("n2", "follower"), member("n3", "leader")}}}},
-		{"another cluster", "degraded: cannot tell which cluster to use: http://n1 is in cluster a", []onced.ClusterStatus{
-			{ClusterID: "a", NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader")}}, {ClusterID: "b", NodeID: "n9"}}},
+		{"restarting", "NO MAJORITY: protected requests are refused\nn1 is starting: ", []admin.ClusterStatus{{NodeID: "n1", ClusterID: "a", Role: "starting"}}},
+		{"starting", "NO MAJORITY: protected requests are refused\nn1 has not found its cluster yet: ", []admin.ClusterStatus{{NodeID: "n1", Role: "starting"}}},
+		{"first node is disconnected", "degraded: n1 is down: ", []admin.ClusterStatus{
+			{NodeID: "n1", Role: "candidate", Members: []admin.Member{member("n1", "follower"), member("n2", "down"), member("n3", "down")}},
+			{NodeID: "n2", Role: "follower", Leader: "n3", Members: []admin.Member{member("n1", "down"), member("n2", "follower"), member("n3", "leader")}}}},
+		{"another cluster", "degraded: cannot tell which cluster to use: http://n1 is in cluster a", []admin.ClusterStatus{
+			{ClusterID: "a", NodeID: "n1", Role: "leader", Leader: "n1", Members: []admin.Member{member("n1", "leader")}}, {ClusterID: "b", NodeID: "n9"}}},
 	} {
 		r, ok := newStatusReport(surveyOf(tc.statuses...))
 		var out strings.Builder

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/reports"
 )
 
 // printReports prints the routes that only observe, and the requests that match no route.
@@ -15,7 +15,7 @@ func (r *statusReport) printReports(w io.Writer) {
 		t := cli.NewTable(w)
 		fmt.Fprintln(t, "FIRST\tWOULD REPLAY\tSTILL RUNNING\tUNKNOWN\tWOULD REFUSE\tGUARD WOULD REFUSE\tNOT RECORDED\tROUTE")
 		for _, route := range r.Observing {
-			count := func(result onced.ObservedResult) (n uint64) {
+			count := func(result reports.ObservedResult) (n uint64) {
 				for _, o := range r.Observed {
 					if o.Route == route && o.Result == result {
 						n += o.Count
@@ -23,12 +23,12 @@ func (r *statusReport) printReports(w io.Writer) {
 				}
 				return n
 			}
-			fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n", count(onced.ObservedFirst), count(onced.ObservedReplayed), count(onced.ObservedRunning),
-				count(onced.ObservedUnknown), count(onced.ObservedRefused), count(onced.ObservedGuarded), count(onced.ObservedUnrecorded), cli.Printable(route))
+			fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n", count(reports.ObservedFirst), count(reports.ObservedReplayed), count(reports.ObservedRunning),
+				count(reports.ObservedUnknown), count(reports.ObservedRefused), count(reports.ObservedGuarded), count(reports.ObservedUnrecorded), cli.Printable(route))
 		}
 		t.Flush()
 		for _, o := range r.Observed {
-			if o.Result == onced.ObservedUnrecorded && o.Count > 0 {
+			if o.Result == reports.ObservedUnrecorded && o.Count > 0 {
 				fmt.Fprintln(w, "\nBefore you protect a route with unrecorded requests, run onced gap start; see docs/rollout.md#sell-without-a-majority.")
 				break
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
@@ -71,7 +72,7 @@ func (c *tokenCreateCommand) warn(a *cli.App, created wire.TokenCreated) {
 }
 
 // defaultTenantOf returns the tenant of a token's calls without an account.
-func defaultTenantOf(t onced.APIToken) string {
+func defaultTenantOf(t admin.APIToken) string {
 	c := tokens.CredentialOf(t)
 	if c.Roles&(tokens.MayReadKeys|tokens.MayExport) == 0 {
 		return "(none)"
@@ -80,7 +81,7 @@ func defaultTenantOf(t onced.APIToken) string {
 }
 
 // tenantOfToken returns whose keys a token can reach.
-func tenantOfToken(t onced.APIToken) string {
+func tenantOfToken(t admin.APIToken) string {
 	switch roles := tokens.CredentialOf(t).Roles; {
 	case t.Tenant == tokens.AllTenants, roles&tokens.ReachAllTenants != 0:
 		return "(all)"
@@ -103,18 +104,18 @@ type tokenListCommand struct {
 
 // Run prints the tokens in the cluster.
 func (c *tokenListCommand) Run(a *cli.App) error {
-	var list onced.APITokenList
+	var list admin.APITokenList
 	if err := callCluster(a, c.ClusterFlags, http.MethodGet, "/v1/tokens", nil, &list); err != nil {
 		return err
 	}
 	if c.Tenant != "" {
-		list.Tokens = slices.DeleteFunc(list.Tokens, func(t onced.APIToken) bool { return t.Tenant != c.Tenant })
+		list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool { return t.Tenant != c.Tenant })
 	}
 	return printTokens(a, &c.ClusterFlags, list, "No tokens found. The list does not include those in the tokens file.")
 }
 
 // printTokens prints a list, or the text none if it is empty.
-func printTokens(a *cli.App, c *cli.ClusterFlags, list onced.APITokenList, none string) error {
+func printTokens(a *cli.App, c *cli.ClusterFlags, list admin.APITokenList, none string) error {
 	if c.JSON() {
 		return json.NewEncoder(a.Stdout).Encode(list)
 	}
@@ -140,7 +141,7 @@ type tokenRevokeCommand struct {
 
 // Run revokes tokens.
 func (c *tokenRevokeCommand) Run(a *cli.App) error {
-	var list onced.APITokenList
+	var list admin.APITokenList
 	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens/revoke", wire.TokenRevoke{Names: c.Names, Force: c.Force, Reason: c.Reason}, &list); err != nil {
 		return err
 	}
@@ -158,7 +159,7 @@ func (c *tokenConfirmCommand) Run(a *cli.App) error {
 	if c.All == (len(c.Names) > 0) {
 		return cli.Refuse(errors.New("name the tokens or set --all, but not both"))
 	}
-	var list onced.APITokenList
+	var list admin.APITokenList
 	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens/confirm", wire.TokenConfirm{Names: c.Names, All: c.All}, &list); err != nil {
 		return err
 	}

@@ -9,10 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 )
 
 type upgradeCommand struct {
@@ -56,7 +55,7 @@ func (c *upgradeCheckCommand) waitUntilSafe(a *cli.App) (upgradeReport, error) {
 		if err = cmp.Or(err, status.refusal); err != nil {
 			return upgradeReport{}, err
 		}
-		if c.Node != "" && !slices.ContainsFunc(status.Members, func(m onced.Member) bool { return m.ID == c.Node }) {
+		if c.Node != "" && !slices.ContainsFunc(status.Members, func(m admin.Member) bool { return m.ID == c.Node }) {
 			return upgradeReport{}, cli.Refuse(fmt.Errorf("the cluster has no member %q; onced members list shows their names", c.Node))
 		}
 		r := checkUpgrade(status.ClusterStatus, c.Node)
@@ -84,12 +83,12 @@ type upgradeReport struct {
 	FeatureLevel    uint32   `json:"feature_level"`     // of the cluster
 	Remaining       []string `json:"remaining"`         // the members that run another version or are down, the leader last
 
-	members []onced.Member
+	members []admin.Member
 }
 
 // checkUpgrade determines whether a node can be stopped and started with this binary. If node is "", that must be true
 // for every node.
-func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
+func checkUpgrade(s admin.ClusterStatus, node string) upgradeReport {
 	version, _ := build()
 	r := upgradeReport{
 		Problems: s.StopProblems(node), Version: version, MaxFeatureLevel: fsm.Version,
@@ -116,7 +115,7 @@ const firstLevel = 1
 
 // unknownReleases returns a problem unless this binary can run in the cluster, and beside each member that responds. The release
 // of the node that it replaces may be too old.
-func unknownReleases(s onced.ClusterStatus, node string) (problems []string) {
+func unknownReleases(s admin.ClusterStatus, node string) (problems []string) {
 	if s.FeatureLevel < fsm.BaseLevel {
 		return []string{"the cluster runs onced 0.1.0, which cannot be upgraded node by node: " +
 			"stop all nodes, and run onced migrate for each one"}
@@ -131,14 +130,14 @@ func unknownReleases(s onced.ClusterStatus, node string) (problems []string) {
 		case m.MaxFeatureLevel < fsm.BaseLevel, m.MaxFeatureLevel > fsm.Version:
 			version := cmp.Or(cli.Printable(m.Version), "no version")
 			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, version))
-		case m.ID != node && releases.IsTooOld(m.Version, m.MaxFeatureLevel):
+		case m.ID != node && admin.IsTooOld(m.Version, m.MaxFeatureLevel):
 			old = append(old, m.ID)
 		}
 	}
 	if len(old) > 0 {
 		problems = append(problems, fmt.Sprintf("this binary cannot run beside a release before %s, as on %s: "+
 			"upgrade all nodes to %[1]s first, or stop all of them and start them with this binary; see %[3]s",
-			releases.Oldest, strings.Join(old, ", "), releases.Guide))
+			admin.OldestRelease, strings.Join(old, ", "), admin.UpgradeGuide))
 	}
 	return problems
 }

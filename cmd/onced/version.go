@@ -10,11 +10,11 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 )
 
 // A release build sets these with -ldflags "-X main.version=v1.2.3 -X main.commit=...". Other builds have the version
-// [releases.Current], and the commit that the Go toolchain has recorded.
+// [admin.Version], and the commit that the Go toolchain has recorded.
 var version, commit string
 
 // build returns the version and the commit of this binary.
@@ -34,7 +34,7 @@ var build = sync.OnceValues(func() (string, string) {
 			commit += " with changes"
 		}
 	}
-	return cmp.Or(version, releases.Current), cmp.Or(commit, "unknown")
+	return cmp.Or(version, admin.Version), cmp.Or(commit, "unknown")
 })
 
 type versionCommand struct{}

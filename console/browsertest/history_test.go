@@ -16,6 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/stored"
 )
 
 type object = map[string]any
@@ -70,7 +71,7 @@ func (h holder) step(name string, options object) holder {
 	for option, value := range options {
 		body[option] = value
 	}
-	return holder{c: h.c, id: onced.ID{Scope: onced.StepScope, Key: onced.StepKey(h.StepSeed, name)}}.call("reserve", body)
+	return holder{c: h.c, id: onced.ID{Scope: onced.StepScope, Key: stored.StepKey(h.StepSeed, name)}}.call("reserve", body)
 }
 
 func jsonResponse(status int, body string) object {

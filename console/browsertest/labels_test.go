@@ -17,6 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/admin"
 )
 
 const (
@@ -64,11 +65,11 @@ func (c *cluster) load(n int, place func(i int) (tenant, order string)) {
 	for range 3 {
 		workers.Go(func() {
 			for !c.t.Failed() {
-				var items []onced.Item
-				end := int(next.Add(onced.MaxImportItems))
-				for i := end - onced.MaxImportItems; i < min(end, n); i++ {
+				var items []admin.Item
+				end := int(next.Add(admin.MaxImportItems))
+				for i := end - admin.MaxImportItems; i < min(end, n); i++ {
 					tenant, order := place(i)
-					items = append(items, onced.Item{
+					items = append(items, admin.Item{
 						ID: onced.ID{Tenant: tenant, Key: onced.Key(fmt.Sprintf("key-%07d", i))}, State: onced.StateCompleted, Route: payRoute, Attempt: 1,
 						Response: newResponse("{}"), Subject: &onced.Subject{
 							Labels: map[string]string{"order": order, "shop": "main"}, OncePer: onced.Guard{Label: "order", Name: payRoute}},
@@ -77,9 +78,9 @@ func (c *cluster) load(n int, place func(i int) (tenant, order string)) {
 				if len(items) == 0 {
 					return
 				}
-				outcomes, err := k.Import(c.t.Context(), onced.ImportRequest{Items: items})
+				outcomes, err := k.Import(c.t.Context(), admin.ImportRequest{Items: items})
 				for _, outcome := range outcomes {
-					if outcome != onced.ImportAdded && outcome != onced.ImportPresent { // A call can be repeated.
+					if outcome != admin.ImportAdded && outcome != admin.ImportPresent { // A call can be repeated.
 						err = fmt.Errorf("an item has the outcome %v", outcome)
 					}
 				}

@@ -3,25 +3,25 @@ package browsertest
 import (
 	"testing"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/reports"
 )
 
 // TestReports sends counts to two nodes, and finds their sum in the console of the third one.
 func TestReports(t *testing.T) {
 	c, b := startCluster(t), startBrowser(t)
-	for i, report := range []onced.Report{
-		{Observed: []onced.ObservedCount{
-			{Route: "POST /orders/:id/pay", Result: onced.ObservedFirst, Count: 12034},
-			{Route: "POST /orders/:id/pay", Result: onced.ObservedReplayed, Count: 30},
-			{Route: "POST /orders/:id/pay", Result: onced.ObservedRefused, Count: 5},
-			{Route: "POST /refunds", Result: onced.ObservedUnrecorded, Count: 3},
+	for i, report := range []reports.Report{
+		{Observed: []reports.ObservedCount{
+			{Route: "POST /orders/:id/pay", Result: reports.ObservedFirst, Count: 12034},
+			{Route: "POST /orders/:id/pay", Result: reports.ObservedReplayed, Count: 30},
+			{Route: "POST /orders/:id/pay", Result: reports.ObservedRefused, Count: 5},
+			{Route: "POST /refunds", Result: reports.ObservedUnrecorded, Count: 3},
 		}},
-		{Observed: []onced.ObservedCount{
-			{Route: "POST /orders/:id/pay", Result: onced.ObservedRunning, Count: 9},
-			{Route: "POST /orders/:id/pay", Result: onced.ObservedGuarded, Count: 7},
-			{Route: "POST /refunds", Result: onced.ObservedUnknown, Count: 2},
-		}, Unmatched: []onced.UnmatchedCount{{Request: "POST /v2/orders/{id}/pay", Count: 17}, {Request: "PUT /<b>acme</b>", Count: 1}}},
+		{Observed: []reports.ObservedCount{
+			{Route: "POST /orders/:id/pay", Result: reports.ObservedRunning, Count: 9},
+			{Route: "POST /orders/:id/pay", Result: reports.ObservedGuarded, Count: 7},
+			{Route: "POST /refunds", Result: reports.ObservedUnknown, Count: 2},
+		}, Unmatched: []reports.UnmatchedCount{{Request: "POST /v2/orders/{id}/pay", Count: 17}, {Request: "PUT /<b>acme</b>", Count: 1}}},
 	} {
 		node, err := client.New(client.Config{Nodes: c.URLs()[i : i+1], Token: c.user})
 		c.must(err)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // TestServiceAndLookup has two services with the same route, of which only one has a lookup.
@@ -14,8 +15,8 @@ func TestServiceAndLookup(t *testing.T) {
 	b.lookUp("paid")
 	b.waitText(".facts", "payments")
 
-	tickets := onced.Route{Service: "tickets", Name: "POST /charges", Match: "POST /charges", RetentionMs: 60_000, LeaseMs: 30_000, TimeoutMs: 30_000}
-	_, err := c.ClaimRoutes(t.Context(), []onced.RouteClaim{{Route: tickets, Purpose: onced.ClaimUse}})
+	tickets := routelist.Route{Service: "tickets", Name: "POST /charges", Match: "POST /charges", RetentionMs: 60_000, LeaseMs: 30_000, TimeoutMs: 30_000}
+	_, err := c.ClaimRoutes(t.Context(), []routelist.RouteClaim{{Route: tickets, Purpose: routelist.ClaimUse}})
 	c.must(err)
 	b.waitFor("!document.querySelector('main').innerText.includes('Service')") // A completed record does not identify its route.
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 )
 
@@ -46,7 +47,7 @@ func (e evidence) String() string {
 }
 
 // add counts the events in the history of a checkout.
-func (e evidence) add(h onced.KeyHistory) {
+func (e evidence) add(h admin.KeyHistory) {
 	for i, step := range h.Steps {
 		for _, a := range step.Attempts {
 			switch {
@@ -173,7 +174,7 @@ func (s *checkoutShop) verify() evidence {
 }
 
 // verify compares the results of an order with its effects and its history. reserved means that a node has confirmed its reserve.
-func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHistory, reserved bool) error {
+func (o *checkoutOrder) verify(effects map[string][]effect, history admin.KeyHistory, reserved bool) error {
 	holds, charges, receipts := effects["stock"], effects["charge"], effects["receipt"]
 	status, steps := http.StatusCreated, []string{"stock", "charge", "order", "receipt"}
 	for n := 1; len(effects[addedStep(n)]) > 0; n++ {
@@ -203,7 +204,7 @@ func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHis
 	if slices.ContainsFunc(receipts, func(r effect) bool { return r.Charge != charges[0].ID }) {
 		return fmt.Errorf("a receipt is not for %s", charges[0].ID)
 	}
-	if !slices.EqualFunc(history.Steps, steps, func(h onced.StepHistory, name string) bool { return h.Name == name }) {
+	if !slices.EqualFunc(history.Steps, steps, func(h admin.StepHistory, name string) bool { return h.Name == name }) {
 		return fmt.Errorf("the history does not have the steps %s", steps)
 	}
 	for _, step := range history.Steps {

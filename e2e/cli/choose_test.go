@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -25,7 +25,7 @@ import (
 func clusterOf(t *testing.T, api string, args ...string) string {
 	t.Helper()
 	stdout, stderr, _ := rig.Invoke(t, nil, append([]string{"status", "--output=json", "--nodes", api}, args...)...)
-	var status onced.ClusterStatus
+	var status admin.ClusterStatus
 	if err := json.Unmarshal([]byte(stdout), &status); err != nil || status.ClusterID == "" {
 		t.Fatalf("no cluster ID: %v\n%s%s", err, stdout, stderr)
 	}

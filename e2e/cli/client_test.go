@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestClientFailover kills the leader while callers use the Go client. No call fails, and every key is granted once.
@@ -105,7 +106,7 @@ func leaderOf(t *testing.T, nodes []*rig.Process) *rig.Process {
 	for end := time.Now().Add(rig.Timeout); time.Now().Before(end); { // There may be an election.
 		for _, n := range nodes {
 			stdout, _, _ := rig.Invoke(t, nil, "status", "--nodes", n.API, "--output", "json")
-			var s onced.ClusterStatus
+			var s admin.ClusterStatus
 			if err := json.Unmarshal([]byte(stdout), &s); err == nil && s.Role == "leader" {
 				return n
 			}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -24,11 +24,11 @@ func TestDoctorExitCode(t *testing.T) {
 		w.Write([]byte("{}"))
 	}))
 	defer discovered.Close()
-	status := onced.ClusterStatus{NodeID: "n1", Leader: "n1"}
-	var diagnosis onced.Diagnosis
+	status := admin.ClusterStatus{NodeID: "n1", Leader: "n1"}
+	var diagnosis admin.Diagnosis
 	for _, id := range []string{"n1", "n2", "n3"} {
-		status.Members = append(status.Members, onced.Member{ID: id, Voter: true, MemberInfo: onced.MemberInfo{API: discovered.URL}})
-		diagnosis.Nodes = append(diagnosis.Nodes, onced.NodeDiagnosis{NodeID: id})
+		status.Members = append(status.Members, admin.Member{ID: id, Voter: true, MemberInfo: admin.MemberInfo{API: discovered.URL}})
+		diagnosis.Nodes = append(diagnosis.Nodes, admin.NodeDiagnosis{NodeID: id})
 	}
 	for _, tc := range []struct {
 		status, code int

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced/e2e/internal/rig"
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestRefusals checks that invalid commands print one line and exit with code 2. The tests of internal/config cover all
@@ -110,7 +110,7 @@ func TestVersion(t *testing.T) {
 	if code != rig.ExitDone || stderr != "" {
 		t.Fatalf("exit code %d, stderr %q", code, stderr)
 	}
-	for i, want := range []string{"onced " + releases.Current, "commit ", "go go1.", "feature level "} {
+	for i, want := range []string{"onced " + admin.Version, "commit ", "go go1.", "feature level "} {
 		if lines := strings.Split(stdout, "\n"); len(lines) != 5 || !strings.HasPrefix(lines[i], want) {
 			t.Errorf("line %d of %q does not begin with %q", i+1, stdout, want)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -56,10 +57,10 @@ func TestAcceptAndEndGap(t *testing.T) {
 	rig.WantOutput(t, env, "routes accept", rig.ExitRefused, "1 live key\n", "RUN AGAIN", "use --yes")
 	var plan struct {
 		Accepted bool
-		Routes   []onced.Acceptance
+		Routes   []routelist.Acceptance
 	}
 	text := rig.WantOutput(t, env, "routes accept --dry-run --yes --output json", rig.ExitDone)
-	if err := json.Unmarshal([]byte(text), &plan); err != nil || plan.Accepted || len(plan.Routes) != 1 || plan.Routes[0].Route.Setting(onced.SettingSecret) != "number 1" {
+	if err := json.Unmarshal([]byte(text), &plan); err != nil || plan.Accepted || len(plan.Routes) != 1 || plan.Routes[0].Route.Setting(routelist.SettingSecret) != "number 1" {
 		t.Fatalf("error %v: %s", err, text)
 	}
 	sendCharge(t, node.Gateway, "acme", "k", "{}").want(t, "retry before the acceptance", 201, "true")

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestStatus checks a cluster of one, with and without an address that does not respond.
@@ -34,8 +34,8 @@ func TestStatus(t *testing.T) {
 	rig.WantFields(t, stdout, "n1 leader yes\nno response: Get")
 
 	stdout, _, code = rig.Invoke(t, nil, "status", "--nodes", r.API, "--output", "json")
-	var s onced.ClusterStatus
-	if err := json.Unmarshal([]byte(stdout), &s); err != nil || code != rig.ExitDone || s.Health != onced.Healthy || s.Problems == nil || s.Leader != "n1" || len(s.Members) != 1 {
+	var s admin.ClusterStatus
+	if err := json.Unmarshal([]byte(stdout), &s); err != nil || code != rig.ExitDone || s.Health != admin.Healthy || s.Problems == nil || s.Leader != "n1" || len(s.Members) != 1 {
 		t.Errorf("exit code %d, %v, %s", code, err, stdout)
 	}
 	stdout, stderr, code = rig.Invoke(t, nil, "status", "--nodes", unused)

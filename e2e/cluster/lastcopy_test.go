@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/faults"
 )
@@ -71,11 +72,11 @@ func TestLastCopy(t *testing.T) {
 				c.Must(last.Start())
 				rig.Eventually(t, func() error {
 					s, err := behind.Status(t.Context())
-					if s.Health == onced.Healthy {
+					if s.Health == admin.Healthy {
 						return harness.Permanent(fmt.Errorf("the cluster is healthy without the keys %v", lost))
 					}
 					if err != nil || !strings.Contains(strings.Join(s.Problems, "\n"), last.Name+" has stopped replicating") ||
-						slices.ContainsFunc(s.Members, onced.Member.Down) {
+						slices.ContainsFunc(s.Members, admin.Member.Down) {
 						return fmt.Errorf("the problems are %q: %w", s.Problems, err)
 					}
 					return nil

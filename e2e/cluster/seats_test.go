@@ -14,8 +14,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -267,7 +267,7 @@ func TestClonedMember(t *testing.T) {
 	s.pay(n3, "second")
 	s.waitStatus(all, "healthy\n")
 	for _, n := range []*harness.Node{n1, n2, n3} {
-		if strings.Contains(n.LogTail(10000), string(onced.FindingCopiedNode)) {
+		if strings.Contains(n.LogTail(10000), string(admin.FindingCopiedNode)) {
 			t.Errorf("%s has taken a restart for a copy", n.Name)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/internal/harness"
-	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/lab/faults"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -71,7 +71,7 @@ func verifyPublishedPorts(t *testing.T) {
 	must(t, err)
 	for _, name := range members {
 		prefix := strings.ToUpper(name)
-		var status onced.ClusterStatus
+		var status admin.ClusterStatus
 		must(t, getJSON("http://"+os.Getenv(prefix+"_API")+"/v1/cluster", &status))
 		if status.NodeID != name || len(status.Members) != len(members) {
 			t.Fatalf("%s_API reaches %s, with %d members", prefix, status.NodeID, len(status.Members))

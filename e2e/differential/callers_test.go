@@ -25,7 +25,7 @@ func (g *generator) order() string {
 }
 
 func (g *generator) owner() string {
-	return fmt.Sprint("w", g.index, either(g, "tag", 10, onced.TagMark+strings.Repeat(pick(g, "a", "b"), onced.TagLength), ""))
+	return fmt.Sprint("w", g.index, either(g, "tag", 10, stored.TagMark+strings.Repeat(pick(g, "a", "b"), stored.TagLength), ""))
 }
 
 func (g *generator) requestLine() string {
@@ -177,7 +177,7 @@ func (g *generator) orderStatus() onced.OrderStatus {
 
 func (g *generator) stepRequest(id onced.ID, name string) onced.ReserveRequest {
 	op := g.row(id)
-	key := onced.StepKey(cmp.Or(extra(op).StepSeed, onced.StepSeed(id, op.Fingerprint)), name)
+	key := stored.StepKey(cmp.Or(extra(op).StepSeed, stored.StepSeed(id, op.Fingerprint)), name)
 	r := g.plainRequest(onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: key})
 	r.Step = &onced.Step{Name: name, Scope: id.Scope, Key: id.Key, Token: g.token(op.Token)}
 	return r

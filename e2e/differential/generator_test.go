@@ -10,6 +10,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // generator writes one log. It reads the table, so that most commands have real tokens.
@@ -29,7 +31,7 @@ type generator struct {
 	family   int                               // is part of the episode's keys and orders
 	keys     []onced.ID                        // of the episode
 	requests map[onced.ID]onced.ReserveRequest // what a retry of each key sends
-	exported []onced.Item                      // earlier states of the episode's records
+	exported []admin.Item                      // earlier states of the episode's records
 }
 
 // runLog generates and applies the log of a seed, and returns the number of its commands.
@@ -90,7 +92,7 @@ func (g *generator) episode() {
 		g.family, g.keys, g.exported = g.family+1, nil, nil
 		for i := range pick(g, 1, 2, 2, 3, 6) {
 			id := onced.ID{Tenant: either(g, "other tenant", 20, "t1", "t0"), Key: onced.Key(fmt.Sprint("k", g.family, "-", i))}
-			id.Scope = either(g, "scope", 6, pick(g, "s", onced.InternalScope), "")
+			id.Scope = either(g, "scope", 6, pick(g, "s", stored.InternalScope), "")
 			g.keys = append(g.keys, id)
 		}
 	}

@@ -11,6 +11,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file generates restores, imports, and the values of the Redis port.
@@ -31,7 +34,7 @@ func (g *generator) restore() {
 	}
 	lost := g.table.Meta()
 	must(g.t, g.dir.Restore(bytes.NewReader(data)))
-	tx, meta := g.table.Begin(), g.table.Meta().WithGap(onced.GapRestore)
+	tx, meta := g.table.Begin(), g.table.Meta().WithGap(routelist.GapRestore)
 	meta.LastToken, meta.APITokens = lost.LastToken, meta.APITokens.Suspended()
 	tx.PutMeta(meta)
 	g.index, g.now = g.index+1, g.now+1
@@ -62,25 +65,25 @@ func (g *generator) importItems(id onced.ID) {
 	if g.chance("import an unused key", 20) {
 		g.send(fsm.ForgetCommand(onced.ForgetRequest{ID: id, Force: true}, g.token(g.row(id).Token)))
 	}
-	var items []onced.Item
+	var items []admin.Item
 	for range 1 + g.IntN(3) {
 		items = append(items, g.item(id))
 	}
 	r := g.route()
-	state := onced.RouteState{Route: r, ID: r.Digest(), Status: onced.RouteActive, LiveUntil: g.instant()}
-	g.sendImport(items, either(g, "import a route", 5, []onced.RouteState{state}, nil))
+	state := routelist.RouteState{Route: r, ID: r.Digest(), Status: routelist.RouteActive, LiveUntil: g.instant()}
+	g.sendImport(items, either(g, "import a route", 5, []routelist.RouteState{state}, nil))
 }
 
 // sendImport leaves out what the API would refuse.
-func (g *generator) sendImport(items []onced.Item, routes []onced.RouteState) {
+func (g *generator) sendImport(items []admin.Item, routes []routelist.RouteState) {
 	if g.level < fsm.NamedLevel {
 		routes = nil
 		for i := range items {
 			items[i].Operation = nil
 		}
 	}
-	items = slices.DeleteFunc(items, func(i onced.Item) bool { return i.Validate() != nil })
-	g.send(fsm.ImportCommand(onced.ImportRequest{Items: items, Routes: routes, MaxKeys: g.quota()}))
+	items = slices.DeleteFunc(items, func(i admin.Item) bool { return i.Validate() != nil })
+	g.send(fsm.ImportCommand(admin.ImportRequest{Items: items, Routes: routes, MaxKeys: g.quota()}))
 }
 
 // instant returns a time near the present, or 0.
@@ -89,9 +92,9 @@ func (g *generator) instant() onced.Instant {
 }
 
 // item returns an exported record or one from another system, often with changes.
-func (g *generator) item(id onced.ID) onced.Item {
+func (g *generator) item(id onced.ID) admin.Item {
 	r := g.request(id).WithDefaults()
-	i := onced.Item{
+	i := admin.Item{
 		ID: id, State: onced.StateUnknown, Fingerprint: pick(g, nil, &r.Fingerprint), Request: g.requestLine(),
 		Retention: g.seconds(0, 5, 60), Subject: pick(g, nil, r.Subject),
 	}
@@ -125,9 +128,9 @@ func (g *generator) item(id onced.ID) onced.Item {
 }
 
 func (g *generator) tooManyRoutes() {
-	routes := make([]onced.RouteState, onced.MaxRoutes+1)
+	routes := make([]routelist.RouteState, routelist.MaxRoutes+1)
 	for i := range routes {
-		routes[i] = onced.RouteState{ID: fmt.Sprintf("%05d", i), Status: onced.RouteActive, LiveUntil: onced.MaxInstant}
+		routes[i] = routelist.RouteState{ID: fmt.Sprintf("%05d", i), Status: routelist.RouteActive, LiveUntil: admin.MaxInstant}
 	}
 	g.sendImport(nil, routes)
 }
@@ -140,24 +143,24 @@ func (g *generator) values(id onced.ID) {
 	for range 1 + g.IntN(3) {
 		data := pick(g, "a", "b")
 		if g.from(fsm.ImportLevel, "import a value", 60) {
-			g.sendImport([]onced.Item{{
+			g.sendImport([]admin.Item{{
 				ID: id, Value: &data, State: pick(g, onced.StateCompleted, onced.StateUnknown), CreatedAt: g.instant(), ExpiresAt: g.instant(),
 				Retention: g.seconds(0, 10), Erased: g.from(fsm.SecretsLevel, "erased value", 20),
 			}}, nil)
 			continue
 		}
-		w := onced.ValueWrite{
-			Key: string(id.Key), Action: pick(g, onced.SetValue, onced.SetValue, onced.SetExpiry, onced.DeleteValue), Data: []byte(data),
-			Expiry: pick(g, []onced.ExpiryTime{{Keep: true}, {AfterMs: 3000}, {AfterMs: 3000, Extend: true}, {At: g.instant()}}...),
-			If:     pick(g, 0, onced.IfAbsent<<g.IntN(10)), EqualKey: string(id.Key), EqualData: []byte("a"), WrittenAt: g.instant(),
+		w := redistable.ValueWrite{
+			Key: string(id.Key), Action: pick(g, redistable.SetValue, redistable.SetValue, redistable.SetExpiry, redistable.DeleteValue), Data: []byte(data),
+			Expiry: pick(g, []redistable.ExpiryTime{{Keep: true}, {AfterMs: 3000}, {AfterMs: 3000, Extend: true}, {At: g.instant()}}...),
+			If:     pick(g, 0, redistable.IfAbsent<<g.IntN(10)), EqualKey: string(id.Key), EqualData: []byte("a"), WrittenAt: g.instant(),
 			ReturnOld: g.IntN(2) == 0, LeaseMs: pick[int64](g, 0, 1000),
 		}
-		r := onced.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []onced.ValueWrite{w}, MaxKeys: g.quota()}
+		r := redistable.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []redistable.ValueWrite{w}, MaxKeys: g.quota()}
 		c := fsm.WriteValuesCommand(r, pick(g, "a", "b"), g.Uint32N(2), g.index)
 		c.Decision = pick(g, nil, fsm.ResolveDecision(id, true, "who", "why"))
 		g.send(c)
 	}
-	g.note("ReadValues", all(g.table.ReadValues(onced.ReadValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Keys: []string{string(id.Key)}})))
+	g.note("ReadValues", all(g.table.ReadValues(redistable.ReadValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Keys: []string{string(id.Key)}})))
 	if v, _ := g.table.Begin().Value(id); v != nil {
 		g.note("ExportValue", fsm.ExportValue(id, v, g.now+pick[int64](g, 0, 3000)), v.MarkerRow(), all(g.table.SessionsWithValues()))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -184,7 +185,7 @@ func (tx *recordingTx) PutSession(name string, s *fsm.Session, lane int) {
 	tx.Tx.PutSession(name, s, lane)
 }
 
-func (tx *recordingTx) PutDecision(item fsm.DueItem, d *onced.Decision) {
+func (tx *recordingTx) PutDecision(item fsm.DueItem, d *admin.Decision) {
 	tx.writes["decision "+strconv.FormatUint(item.Decision, 10)] = all(item, d)
 	tx.Tx.PutDecision(item, d)
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/store"
 )
 
@@ -55,30 +57,30 @@ func (g *generator) sweep(onced.ID) {
 func (g *generator) digest() string {
 	routes := g.table.Meta().RouteList().Routes
 	for range 2 * len(routes) {
-		if r := pick(g, routes...); r.Status == onced.RouteActive || g.IntN(8) == 0 {
+		if r := pick(g, routes...); r.Status == routelist.RouteActive || g.IntN(8) == 0 {
 			return r.ID
 		}
 	}
 	return pick(g, "", "", "missing")
 }
 
-func (g *generator) route() onced.Route {
+func (g *generator) route() routelist.Route {
 	name := either(g, "other route", 15, "POST /b", "POST /a")
-	r := onced.Route{
+	r := routelist.Route{
 		Service: either(g, "no service", 15, "", "shop"), Name: name, Match: name, Lookup: g.IntN(2) == 0,
 		RetentionMs: pick[int64](g, 10_000, 3_600_000), LeaseMs: 2000, TimeoutMs: pick[int64](g, 1000, 3000), ProbeAfterMs: pick[int64](g, 0, 1000),
-		Settings: []onced.RouteSetting{{Name: "key", Value: pick(g, "a", "b")}},
+		Settings: []routelist.RouteSetting{{Name: "key", Value: pick(g, "a", "b")}},
 	}
 	if g.chance("guarded route", 30) {
-		r.Settings = append(r.Settings, onced.RouteSetting{Name: onced.SettingOncePer, Value: pick(g, "a", "b")})
+		r.Settings = append(r.Settings, routelist.RouteSetting{Name: routelist.SettingOncePer, Value: pick(g, "a", "b")})
 	}
 	return r
 }
 
 func (g *generator) changeRoutes(onced.ID) {
-	claim := onced.RouteClaim{Route: g.route(), Replaces: pick(g, nil, []string{g.digest()})}
-	claim.Purpose = pick(g, onced.ClaimUse, onced.ClaimUse, onced.ClaimStart, onced.ClaimWait, onced.ClaimWithdraw)
-	c := fsm.ClaimChange([]onced.RouteClaim{claim})
+	claim := routelist.RouteClaim{Route: g.route(), Replaces: pick(g, nil, []string{g.digest()})}
+	claim.Purpose = pick(g, routelist.ClaimUse, routelist.ClaimUse, routelist.ClaimStart, routelist.ClaimWait, routelist.ClaimWithdraw)
+	c := fsm.ClaimChange([]routelist.RouteClaim{claim})
 	c.Claims[0].HasOlderKeys, c.HasLiveKeys = g.IntN(4) == 0, pick(g, nil, []string{g.digest()})
 	c.Accept = pick(g, nil, []string{claim.Digest()})
 	g.send(fsm.RoutesCommand(c))
@@ -88,7 +90,7 @@ func (g *generator) changeGap(onced.ID) {
 	loss, end := &command.ChangeRoutes{LostKeysOf: fmt.Sprint("n", g.IntN(200))}, &command.ChangeRoutes{EndAllGaps: true}
 	g.send(fsm.RoutesCommand(pick(g, loss, loss, loss, end, end, &command.ChangeRoutes{EndGap: []string{g.digest()}})))
 	m := g.table.Meta()
-	g.note("routes", m.RouteList(), fsm.ExportRoutes(m), m.WithGap(onced.GapRecover).RoutesAtStart())
+	g.note("routes", m.RouteList(), fsm.ExportRoutes(m), m.WithGap(routelist.GapRecover).RoutesAtStart())
 }
 
 func initCluster(id string, firstToken uint64) *command.Command {
@@ -105,10 +107,10 @@ func (g *generator) maintain(onced.ID) {
 		{Kind: &command.Command_Tick{}}, {Kind: &command.Command_ChecksumMark{}}, verdict(m.MarkIndex, m.MarkHistory), initCluster("c", 7),
 	}
 	if g.level >= fsm.SecretsLevel {
-		digests := []onced.TokenDigest{{pick[byte](g, 1, 2)}}
-		token := &onced.APIToken{Digest: digests[0], Name: pick(g, "a", "b"), Tenant: "t0", ExpiresAt: onced.Instant(pick(g, 0, g.now+5000))}
+		digests := []admin.TokenDigest{{pick[byte](g, 1, 2)}}
+		token := &admin.APIToken{Digest: digests[0], Name: pick(g, "a", "b"), Tenant: "t0", ExpiresAt: onced.Instant(pick(g, 0, g.now+5000))}
 		commands = append(commands, fsm.UseKeyCommand(pick(g, "", "a", "b"), pick(g, "a", "b")),
-			fsm.APITokensCommand(pick(g, []onced.APITokenChange{{Create: token}, {Revoke: digests}, {Confirm: digests}}...)))
+			fsm.APITokensCommand(pick(g, []admin.APITokenChange{{Create: token}, {Revoke: digests}, {Confirm: digests}}...)))
 	}
 	g.send(pick(g, commands...))
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -112,7 +113,7 @@ func (g *generator) startGap(id onced.ID) {
 	g.send(fsm.RoutesCommand(c))
 	m := g.table.Meta()
 	for _, r := range m.RouteList().Routes {
-		if r.Gap.Cause == onced.GapBypass {
+		if r.Gap.Cause == routelist.GapBypass {
 			g.seen[startedGap]++
 		}
 	}

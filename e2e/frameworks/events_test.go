@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 )
 
 var eventScenarios = []scenario{
@@ -114,5 +114,5 @@ func observedEvents(o observed, protected order) {
 	o.order = newOrder(o.T, o.service)
 	_, _ = o.listen("events-fail").finish() // How it ends is up to the framework.
 	o.awaitState("unknown")
-	o.reports.want[onced.ObservedFirst] += 2
+	o.reports.want[reports.ObservedFirst] += 2
 }

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -211,15 +211,15 @@ func observedID(o observed, protected order) {
 	for _, way := range everyWay("parsed", "optional") {
 		o.order = newOrder(o.T, o.service)
 		s := way.with("id", o.key, "note", longNote)
-		first := o.passed(o.submit(s), http.StatusCreated, onced.ObservedFirst)
+		first := o.passed(o.submit(s), http.StatusCreated, reports.ObservedFirst)
 		o.wantNote(first)
 		o.awaitStateIn("key:function", "completed")
 		o.wantReceipt(o.at(protected.service).submit(s), 1, true)
-		o.wantNote(o.passed(o.submit(way.with("id", "throw", "note", longNote)), http.StatusCreated, onced.ObservedRefused))
+		o.wantNote(o.passed(o.submit(way.with("id", "throw", "note", longNote)), http.StatusCreated, reports.ObservedRefused))
 		if got := o.submit(way.with("note", longNote)); way.route == "optional" { // It is not counted.
 			o.wantNote(got)
 		} else {
-			o.wantNote(o.passed(got, http.StatusCreated, onced.ObservedRefused))
+			o.wantNote(o.passed(got, http.StatusCreated, reports.ObservedRefused))
 		}
 	}
 }

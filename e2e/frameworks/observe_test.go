@@ -21,6 +21,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -66,12 +67,12 @@ type reportProxy struct {
 	down atomic.Bool // Reserves and reports fail.
 
 	mu     sync.Mutex
-	counts map[onced.ObservedResult]int
-	want   map[onced.ObservedResult]int
+	counts map[reports.ObservedResult]int
+	want   map[reports.ObservedResult]int
 }
 
 func newReportProxy(t *testing.T, p *provider) *reportProxy {
-	x := &reportProxy{counts: map[onced.ObservedResult]int{}, want: map[onced.ObservedResult]int{}}
+	x := &reportProxy{counts: map[reports.ObservedResult]int{}, want: map[reports.ObservedResult]int{}}
 	x.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch isReport := r.URL.Path == "/v1/reports"; {
 		case x.down.Load() && isReport:
@@ -83,7 +84,7 @@ func newReportProxy(t *testing.T, p *provider) *reportProxy {
 			r.Body = io.NopCloser(bytes.NewReader(body))
 			response := httptest.NewRecorder()
 			p.Config.Handler.ServeHTTP(response, r.WithContext(context.WithoutCancel(r.Context())))
-			var report onced.Report
+			var report reports.Report
 			if response.Code == http.StatusNoContent && json.Unmarshal(body, &report) == nil {
 				x.add(report)
 			}
@@ -103,7 +104,7 @@ func hasReserve(r *http.Request) bool {
 	return strings.HasSuffix(r.URL.Path, "/reserve") || slices.ContainsFunc(callsInBatch(r), isReserve)
 }
 
-func (x *reportProxy) add(report onced.Report) {
+func (x *reportProxy) add(report reports.Report) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, c := range report.Observed {
@@ -118,12 +119,12 @@ type observed struct {
 }
 
 // pass sends a request, which must get the handler's response and be counted with a result.
-func (o observed) pass(r request, status int, result onced.ObservedResult) reply {
+func (o observed) pass(r request, status int, result reports.ObservedResult) reply {
 	o.Helper()
 	return o.passed(o.send(r), status, result)
 }
 
-func (o observed) passed(got reply, status int, result onced.ObservedResult) reply {
+func (o observed) passed(got reply, status int, result reports.ObservedResult) reply {
 	o.Helper()
 	o.reports.want[result]++
 	o.wantStatus(got, status)
@@ -154,11 +155,11 @@ func (o order) awaitStateIn(scope, want string) {
 }
 
 func observedDuplicates(o observed, protected order) {
-	first := o.pass(request{}, http.StatusCreated, onced.ObservedFirst)
+	first := o.pass(request{}, http.StatusCreated, reports.ObservedFirst)
 	o.awaitState("completed")
-	o.pass(request{}, http.StatusCreated, onced.ObservedReplayed)
-	o.pass(request{body: `{"amount":1}`}, http.StatusCreated, onced.ObservedRefused)
-	o.pass(request{then: "return-429"}, http.StatusTooManyRequests, onced.ObservedRefused)
+	o.pass(request{}, http.StatusCreated, reports.ObservedReplayed)
+	o.pass(request{body: `{"amount":1}`}, http.StatusCreated, reports.ObservedRefused)
+	o.pass(request{then: "return-429"}, http.StatusTooManyRequests, reports.ObservedRefused)
 	replay := protected.send(request{accept: "gzip"})
 	if replay.fields.Code == "response_not_kept" { // Python cannot decompress Brotli.
 		replay = protected.send(request{})
@@ -173,12 +174,12 @@ func observedDuplicates(o observed, protected order) {
 func observedRefusals(o observed, _ order) {
 	receipt := strings.Repeat("x", 3<<19)
 	if o.service.framework.runtime != "node" { // In these services, a parser reads the upload first.
-		if got := o.pass(request{path: "/upload", receipt: receipt}, http.StatusCreated, onced.ObservedRefused); got.fields.Size != len(receipt) {
+		if got := o.pass(request{path: "/upload", receipt: receipt}, http.StatusCreated, reports.ObservedRefused); got.fields.Size != len(receipt) {
 			o.Errorf("the handler got %d bytes, want %d", got.fields.Size, len(receipt))
 		}
 	}
 	o.key = "not," + o.key
-	o.pass(request{}, http.StatusCreated, onced.ObservedRefused)
+	o.pass(request{}, http.StatusCreated, reports.ObservedRefused)
 	o.wantCharges(1)
 }
 
@@ -192,7 +193,7 @@ func observedStreams(o observed, protected order) {
 	must(o.T, err)
 	h.release()
 	rest, err := io.Copy(io.Discard, response.Body)
-	o.passed(reply{err: err, status: response.StatusCode, header: response.Header}, http.StatusCreated, onced.ObservedFirst)
+	o.passed(reply{err: err, status: response.StatusCode, header: response.Header}, http.StatusCreated, reports.ObservedFirst)
 	if rest != 47*64<<10 {
 		o.Errorf("the rest of the response has %d bytes", rest)
 	}
@@ -203,9 +204,9 @@ func observedStreams(o observed, protected order) {
 
 func observedErrors(o observed, protected order) {
 	r := request{then: "stripe-429"}
-	o.pass(r, http.StatusTooManyRequests, onced.ObservedFirst)
+	o.pass(r, http.StatusTooManyRequests, reports.ObservedFirst)
 	o.awaitState("unknown")
-	o.pass(r, http.StatusTooManyRequests, onced.ObservedUnknown)
+	o.pass(r, http.StatusTooManyRequests, reports.ObservedUnknown)
 	o.wantProblem(protected.send(r), http.StatusConflict, "outcome_unknown")
 	o.wantCharges(2)
 }
@@ -214,7 +215,7 @@ func observedErrors(o observed, protected order) {
 func observedRelease(o observed, protected order) {
 	h := o.begin(request{then: "decline"}, charging)
 	o.awaitState("in_progress")
-	if got := o.passed(h.finish(), http.StatusPaymentRequired, onced.ObservedFirst); got.header.Get("Onced-Outcome") == "" {
+	if got := o.passed(h.finish(), http.StatusPaymentRequired, reports.ObservedFirst); got.header.Get("Onced-Outcome") == "" {
 		o.Error("the handler's header is missing")
 	}
 	o.awaitState("key_not_found")
@@ -224,9 +225,9 @@ func observedRelease(o observed, protected order) {
 func observedRejectedDuplicate(o observed, protected order) {
 	h := o.begin(request{}, charging)
 	o.awaitState("in_progress")
-	o.pass(request{then: "return-429"}, http.StatusTooManyRequests, onced.ObservedRefused)
+	o.pass(request{then: "return-429"}, http.StatusTooManyRequests, reports.ObservedRefused)
 	o.wantProblem(protected.send(request{}), http.StatusConflict, "request_in_progress")
-	o.passed(h.finish(), http.StatusCreated, onced.ObservedFirst)
+	o.passed(h.finish(), http.StatusCreated, reports.ObservedFirst)
 	o.wantResult(protected.retry(request{}), http.StatusCreated, true)
 	o.wantCharges(2)
 }
@@ -242,8 +243,8 @@ func observedRejectedFirst(o observed, protected order) {
 	reserved.release()
 	o.await(following)
 	following.release()
-	o.passed(<-replies, http.StatusCreated, onced.ObservedRefused)
-	o.passed(h.finish(), http.StatusTooManyRequests, onced.ObservedFirst)
+	o.passed(<-replies, http.StatusCreated, reports.ObservedRefused)
+	o.passed(h.finish(), http.StatusTooManyRequests, reports.ObservedFirst)
 	o.awaitState("completed")
 	o.wantReceipt(protected.send(request{}), 2, true)
 }
@@ -254,7 +255,7 @@ func observedDisconnect(o observed, protected order) {
 	o.awaitState("in_progress")
 	o.leave(h)
 	h.release()
-	o.reports.want[onced.ObservedFirst]++
+	o.reports.want[reports.ObservedFirst]++
 	if got := protected.retry(request{}); got.fields.Code != "outcome_unknown" {
 		o.wantReceipt(got, 1, true)
 	}
@@ -263,7 +264,7 @@ func observedDisconnect(o observed, protected order) {
 
 func observedHang(o observed, protected order) {
 	h := o.service.provider.hold(o.T, reserving, o.key)
-	o.pass(request{}, http.StatusCreated, onced.ObservedFirst)
+	o.pass(request{}, http.StatusCreated, reports.ObservedFirst)
 	o.await(h)
 	h.release()
 	o.awaitState("completed")
@@ -274,7 +275,7 @@ func observedHang(o observed, protected order) {
 func (o observed) checkCounts() {
 	x := o.reports
 	x.down.Store(true)
-	o.pass(request{}, http.StatusCreated, onced.ObservedUnrecorded)
+	o.pass(request{}, http.StatusCreated, reports.ObservedUnrecorded)
 	eventually(o.T, func() error {
 		if !strings.Contains(o.log(), "keys are not recorded") {
 			return errors.New("the log has no warning")

@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -105,7 +106,7 @@ func TestSupportCannotGuessRequests(t *testing.T) {
 		r.Fingerprint, r.OwnerSuffix, r.ObserveGuards = "digest-of-pin-"+key, suffix, true
 		o.Finish(r, http.StatusCreated)
 	}
-	note := onced.ID{Tenant: "acme", Scope: onced.InternalScope, Key: "redirect.digest-of-pin"}
+	note := onced.ID{Tenant: "acme", Scope: stored.InternalScope, Key: "redirect.digest-of-pin"}
 	if err := protect.StoreInternal(t.Context(), o.Client, note, time.Hour, &onced.Response{Status: 307}); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +149,7 @@ func TestErasureIncludesRedirects(t *testing.T) {
 
 	o := rig.OrdersAt(t, "http://"+n.API, "")
 	o.RunErase(rig.ExitDone, "Erased 1 record", "erased", "--reason=r")
-	page, err := o.List(t.Context(), onced.ListRequest{Tenant: "default", Scope: new(onced.InternalScope), Prefix: "redirect."})
+	page, err := o.List(t.Context(), onced.ListRequest{Tenant: "default", Scope: new(stored.InternalScope), Prefix: "redirect."})
 	if err != nil || len(page.Records) != 1 {
 		t.Errorf("got the redirects %+v, %v; want only that of the other key", page.Records, err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/certtest"
 )
 
@@ -46,9 +47,9 @@ func TestEventStream(t *testing.T) {
 			t.Fatalf("%s: %v", event, err)
 		}
 	}
-	var status onced.ClusterStatus
+	var status admin.ClusterStatus
 	next("cluster", &status)
-	if status.Health != onced.Healthy || len(status.Members) != 1 {
+	if status.Health != admin.Healthy || len(status.Members) != 1 {
 		t.Fatalf("got %+v", status)
 	}
 	m := status.Members[0]
@@ -62,7 +63,7 @@ func TestEventStream(t *testing.T) {
 	if got := m.Traffic; got.Executed != 1 || got.Replayed != 1 || got.WriteLatency[len(got.WriteLatency)-1].Count != 1 {
 		t.Errorf("got the traffic %+v", got)
 	}
-	var list struct{ Notices []onced.Notice }
+	var list struct{ Notices []admin.Notice }
 	next("notices", &list)
 	var texts strings.Builder
 	for _, notice := range list.Notices {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 )
 
 var receipt = &onced.Response{Status: 201, Body: []byte(strings.Repeat(rig.CardNumber, 100))}
@@ -57,15 +58,15 @@ func TestEraseTenant(t *testing.T) {
 	t.Parallel()
 	node := rig.StartNode(t, nil, "--redis-addr", "127.0.0.1:0")
 	o, tenant := rig.OrdersAt(t, node.API, ""), onced.TenantOf("ann+shop@example.com")
-	var items []onced.Item
+	var items []admin.Item
 	for i := range 600 {
 		key := onced.Key(fmt.Sprint("k", i))
-		items = append(items, onced.Item{ID: onced.ID{Tenant: tenant, Key: key}, State: onced.StateCompleted, Response: receipt},
-			onced.Item{ID: onced.ID{Tenant: tenant, Scope: "0", Key: key}, State: onced.StateCompleted, Value: new(rig.CardNumber), Retention: time.Hour})
+		items = append(items, admin.Item{ID: onced.ID{Tenant: tenant, Key: key}, State: onced.StateCompleted, Response: receipt},
+			admin.Item{ID: onced.ID{Tenant: tenant, Scope: "0", Key: key}, State: onced.StateCompleted, Value: new(rig.CardNumber), Retention: time.Hour})
 	}
 	paid := o.Charge(rig.Guarded(tenant, "paid", "POST /pay", rig.CardNumber), receipt) // It also waits for the feature level.
-	for _, half := range [][]onced.Item{items[:600], items[600:]} {
-		if _, err := o.Import(t.Context(), onced.ImportRequest{Items: half}); err != nil {
+	for _, half := range [][]admin.Item{items[:600], items[600:]} {
+		if _, err := o.Import(t.Context(), admin.ImportRequest{Items: half}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -24,6 +24,9 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -68,9 +71,9 @@ func storeHostileTexts(t *testing.T, api, redisAddr string) map[onced.Key]*onced
 		must(k.Complete(t.Context(), ending))
 	}
 	must(k.Resolve(t.Context(), onced.ResolveRequest{ID: onced.ID{Key: "released", Scope: hostileName}, Reason: hostileText, Force: true}))
-	must(nil, k.Report(t.Context(), onced.Report{
-		Observed:  []onced.ObservedCount{{Route: hostileText, Result: onced.ObservedFirst, Count: 1}},
-		Unmatched: []onced.UnmatchedCount{{Request: hostileText, Count: 1}},
+	must(nil, k.Report(t.Context(), reports.Report{
+		Observed:  []reports.ObservedCount{{Route: hostileText, Result: reports.ObservedFirst, Count: 1}},
+		Unmatched: []reports.UnmatchedCount{{Request: hostileText, Count: 1}},
 	}))
 	must(k.Reserve(t.Context(), onced.ReserveRequest{ID: onced.ID{Key: "routed"}, RouteDigest: claimHostileRoute(t, api, "1")}))
 	conn, err := net.Dial("tcp", redisAddr)
@@ -88,11 +91,11 @@ func claimHostileRoute(t *testing.T, api, setting string) string {
 		t.Fatal(err)
 	}
 	defer k.Close(t.Context())
-	claim := onced.RouteClaim{Purpose: onced.ClaimUse, Route: onced.Route{
+	claim := routelist.RouteClaim{Purpose: routelist.ClaimUse, Route: routelist.Route{
 		Service: hostileText, Name: hostileText, Match: hostileText, RetentionMs: time.Hour.Milliseconds(),
-		Settings: []onced.RouteSetting{{Name: hostileText, Value: hostileText + setting}},
+		Settings: []routelist.RouteSetting{{Name: hostileText, Value: hostileText + setting}},
 	}}
-	if _, err := k.ClaimRoutes(t.Context(), []onced.RouteClaim{claim}); err != nil {
+	if _, err := k.ClaimRoutes(t.Context(), []routelist.RouteClaim{claim}); err != nil {
 		t.Fatal(err)
 	}
 	return claim.Digest()
@@ -131,15 +134,15 @@ func TestHostileTexts(t *testing.T) {
 	problem := map[string]any{"code": "invalid_request", "status": 400, "detail": hostileText + strings.Repeat("x", 100<<10)}
 	failing := hostileServer(t, http.StatusBadRequest, problem)
 	inLine := strings.NewReplacer("\t", "", "\n", "").Replace(hostileText) // Nodes check the names of their peers.
-	modified := hostileServer(t, http.StatusOK, onced.ClusterStatus{
-		ClusterID: inLine, NodeID: inLine, Leader: inLine, Health: onced.Degraded, Problems: []string{hostileText}, Hints: []string{hostileText},
-		Members:     []onced.Member{{ID: inLine, Role: inLine, Address: hostileText, NotReady: hostileText, MemberInfo: onced.MemberInfo{Version: hostileText}}},
-		UnknownKeys: []onced.UnknownKeys{{Route: hostileText, Count: 1}},
+	modified := hostileServer(t, http.StatusOK, admin.ClusterStatus{
+		ClusterID: inLine, NodeID: inLine, Leader: inLine, Health: admin.Degraded, Problems: []string{hostileText}, Hints: []string{hostileText},
+		Members:     []admin.Member{{ID: inLine, Role: inLine, Address: hostileText, NotReady: hostileText, MemberInfo: admin.MemberInfo{Version: hostileText}}},
+		UnknownKeys: []admin.UnknownKeys{{Route: hostileText, Count: 1}},
 	})
 	backup := filepath.Join(t.TempDir(), "backup")
 	runHostile := func(t *testing.T, args ...string) (stdout, both string) {
 		t.Helper()
-		claimHostileRoute(t, node.API, "2") // The cluster forgets a refusal after onced.RefusalMemory.
+		claimHostileRoute(t, node.API, "2") // The cluster forgets a refusal after routelist.RefusalMemory.
 		stdout, stderr, _ := rig.Invoke(t, []string{"ONCED_NODES=" + node.API}, args...)
 		wantSafe(t, stdout)
 		wantSafe(t, stderr)

@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // TestMarkers settles operations of the Redis port with the commands for records.
@@ -29,8 +30,8 @@ func TestMarkers(t *testing.T) {
 	rig.WaitReady(t, api.URL)
 	set := func(key string, lease time.Duration) {
 		t.Helper()
-		write := onced.ValueWrite{Key: key, Action: onced.SetValue, Data: []byte("?"), LeaseMs: lease.Milliseconds()}
-		if _, err := node.WriteValues(t.Context(), onced.WriteValuesRequest{Tenant: "default", Scope: "0", Writes: []onced.ValueWrite{write}}); err != nil {
+		write := redistable.ValueWrite{Key: key, Action: redistable.SetValue, Data: []byte("?"), LeaseMs: lease.Milliseconds()}
+		if _, err := node.WriteValues(t.Context(), redistable.WriteValuesRequest{Tenant: "default", Scope: "0", Writes: []redistable.ValueWrite{write}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -90,7 +91,7 @@ func TestMarkers(t *testing.T) {
 	run("1 settled", rig.ExitDone, append(completed, "--value", "v")...)
 	rig.WantFields(t, rig.RunOK(t, api.URL, "keys", "list"), "order-1 completed\n1 record")
 
-	got, err := node.ReadValues(t.Context(), onced.ReadValuesRequest{Tenant: "default", Scope: "0", Keys: []string{"idem:1", "idem:2", "other"}})
+	got, err := node.ReadValues(t.Context(), redistable.ReadValuesRequest{Tenant: "default", Scope: "0", Keys: []string{"idem:1", "idem:2", "other"}})
 	if err != nil {
 		t.Fatal(err)
 	}

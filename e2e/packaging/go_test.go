@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/onced/onced/internal/releases"
+	"github.com/onced/onced/internal/admin"
 )
 
 const module = "github.com/onced/onced"
@@ -97,7 +97,7 @@ func installCommand(t *testing.T, s shell, setup string) {
 // wantVersion checks that the output of onced version names the release and the commit of a repository without tags.
 func wantVersion(t *testing.T, output string) {
 	t.Helper()
-	want := "onced " + releases.Current + "\ncommit " + shell{dir: repository(t)}.run(t, "git rev-parse HEAD")[:12]
+	want := "onced " + admin.Version + "\ncommit " + shell{dir: repository(t)}.run(t, "git rev-parse HEAD")[:12]
 	if !strings.HasPrefix(output, want) {
 		t.Errorf("onced version printed %q, want it to begin with %q", output, want)
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -81,7 +82,7 @@ func (o *opened) confirmTokens() {
 	o.operate("token", "confirm", "--all")
 	eventually(o.T, func() error {
 		status := encode(o.call(o.api("operator", "", "GET /v1/cluster", "")))
-		if bytes.Contains(status, []byte(onced.FindingSuspendedTokens)) {
+		if bytes.Contains(status, []byte(admin.FindingSuspendedTokens)) {
 			return fmt.Errorf("the status still reports suspended tokens: %s", status)
 		}
 		return nil

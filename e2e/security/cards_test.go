@@ -21,6 +21,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/lab/leaks"
 )
 
@@ -117,7 +118,7 @@ func (v *vault) plant() {
 	checkout.Steps = true
 	operation := reserve(checkout)
 	finish(onced.ReserveRequest{
-		ID: onced.ID{Scope: onced.StepScope, Key: onced.StepKey(operation.StepSeed, "pay")}, Owner: "e",
+		ID: onced.ID{Scope: onced.StepScope, Key: stored.StepKey(operation.StepSeed, "pay")}, Owner: "e",
 		Step: &onced.Step{Name: "pay", Key: checkout.Key, Token: operation.Record.Token},
 	}, `"`+cardIn("step")+`"`)
 

@@ -20,8 +20,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/certtest"
 )
@@ -190,7 +190,7 @@ func (s *rotationSite) restart(list ...*harness.Node) {
 func (s *rotationSite) killLeader() (leader *harness.Node) {
 	s.T.Helper()
 	rig.Eventually(s.T, func() error {
-		var status onced.ClusterStatus
+		var status admin.ClusterStatus
 		err := s.get(s.Nodes[rig.Choices.IntN(len(s.Nodes))], "/v1/cluster", &status)
 		i := slices.IndexFunc(s.Nodes, func(n *harness.Node) bool { return n.Name == status.Leader })
 		if i < 0 {

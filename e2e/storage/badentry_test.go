@@ -9,9 +9,9 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -63,7 +63,7 @@ func TestBadEntry(t *testing.T) {
 		}
 	}
 	c.Verify(append(records, rig.Complete(c, "after", 0)))
-	if routes, err := k.ListRoutes(t.Context()); err != nil || routes.Gap.Cause != onced.GapRecover {
+	if routes, err := k.ListRoutes(t.Context()); err != nil || routes.Gap.Cause != routelist.GapRecover {
 		t.Errorf("got %+v, %v; want a gap", routes, err)
 	}
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/lab/testenv"
@@ -218,8 +219,8 @@ func TestImportRedisPort(t *testing.T) {
 	w.Stop()
 	_, err := c.Reserve(t.Context(), rig.Reservation("running", "owner"))
 	c.Must(err)
-	tombstone := onced.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: onced.StateExpired, ExpiresAt: onced.InstantOf(time.Now()), Tombstone: time.Hour}
-	_, err = c.Client(c.URLs(), 0).Import(t.Context(), onced.ImportRequest{Items: []onced.Item{tombstone}})
+	tombstone := admin.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: onced.StateExpired, ExpiresAt: onced.InstantOf(time.Now()), Tombstone: time.Hour}
+	_, err = c.Client(c.URLs(), 0).Import(t.Context(), admin.ImportRequest{Items: []admin.Item{tombstone}})
 	c.Must(err)
 	file, exported := exportKeys(c)
 	total := terminal.Thousands(len(w.Acknowledged()) + 7)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -87,7 +88,7 @@ func TestImportCallLimits(t *testing.T) {
 	}
 	calls.Wait()
 	for body, want := range map[string]string{
-		`{"items":[` + strings.Repeat("{},", onced.MaxImportItems) + `{}]}`:                                         "more than 1000 items",
+		`{"items":[` + strings.Repeat("{},", admin.MaxImportItems) + `{}]}`:                                         "more than 1000 items",
 		`{"items":[{"tenant":"acme","key":"padded  ","state":"unknown"}]}`:                                          "ends with a space",
 		`{"items":[{"tenant":"acme","key":"k","state":"unknown","expires_at":"2025-01-02 10:00"}]}`:                 "has no time zone",
 		`{"items":[{"tenant":"acme","key":"k","state":"unknown","route":null,"created_at":"2025-01-02 10:00+00"}]}`: `["added"]`,

@@ -708,7 +708,7 @@ func (x *APIToken) GetExpiresAtMs() int64 {
 type Decision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`         // of the record, as operators see it
-	Action        string                 `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"` // a onced.Decision's Action
+	Action        string                 `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"` // a admin.Decision's Action
 	Who           string                 `protobuf:"bytes,3,opt,name=who,proto3" json:"who,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2732,7 +2732,7 @@ func (x *WriteValues) GetWrites() []*ValueWrite {
 	return nil
 }
 
-// ValueWrite is a onced.ValueWrite.
+// ValueWrite is a redistable.ValueWrite.
 type ValueWrite struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -2934,7 +2934,7 @@ func (x *Import) GetRoutes() []byte {
 	return nil
 }
 
-// Item is a onced.Item.
+// Item is a admin.Item.
 type Item struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3156,7 +3156,7 @@ func (x *Item) GetOperation() *OpenOperation {
 	return nil
 }
 
-// OpenOperation is a onced.ItemOperation.
+// OpenOperation is a admin.ItemOperation.
 type OpenOperation struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Call            *Call                  `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"` // absent unless the operation is open and has a name
@@ -3367,7 +3367,7 @@ func (x *ChangeRoutes) GetStartGap() []string {
 	return nil
 }
 
-// Claim is a onced.RouteClaim.
+// Claim is a routelist.RouteClaim.
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3508,7 +3508,7 @@ func (x *Claim) GetSharedLookup() bool {
 	return false
 }
 
-// Setting is a onced.RouteSetting, or a label.
+// Setting is a routelist.RouteSetting, or a label.
 type Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`

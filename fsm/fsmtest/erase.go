@@ -3,8 +3,8 @@ package fsmtest
 import (
 	"context"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/stored"
 )
 
 // EraseAll erases every record that is not internal.
@@ -12,7 +12,7 @@ func (k *Keeper) EraseAll(ctx context.Context) error {
 	var e fsm.Erasure
 	k.mu.Lock()
 	for _, id := range k.table.IDs() {
-		if id.Scope != onced.InternalScope && id.Scope != fsm.GuardScope {
+		if id.Scope != stored.InternalScope && id.Scope != fsm.GuardScope {
 			e.AddRecord(id)
 		}
 	}

@@ -12,9 +12,11 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 )
 
-// Keeper is a onced.Keeper and a onced.Values in memory. It is safe for concurrent use and runs one call at a time.
+// Keeper is a onced.Keeper and a redistable.Values in memory. It is safe for concurrent use and runs one call at a time.
 type Keeper struct {
 	now      func() onced.Instant
 	requests atomic.Int64 // of WriteValues
@@ -28,9 +30,9 @@ type Keeper struct {
 }
 
 var (
-	_ onced.Keeper = (*Keeper)(nil)
-	_ onced.Values = (*Keeper)(nil)
-	_ onced.Guards = (*Keeper)(nil)
+	_ onced.Keeper      = (*Keeper)(nil)
+	_ redistable.Values = (*Keeper)(nil)
+	_ onced.Guards      = (*Keeper)(nil)
 )
 
 // NewKeeper returns an empty Keeper that uses now as the cluster's clock.
@@ -253,13 +255,13 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 		last = position
 	}
 	if r.LabelValue != "" {
-		onced.MarkRepeats(page.Records, r.LabelValue)
+		admin.MarkRepeats(page.Records, r.LabelValue)
 	}
 	return page, nil
 }
 
-// WriteValues implements onced.Values.
-func (k *Keeper) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+// WriteValues implements redistable.Values.
+func (k *Keeper) WriteValues(ctx context.Context, r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -271,19 +273,19 @@ func (k *Keeper) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([
 	return fsm.ValueResults(result, len(r.Writes))
 }
 
-// ReadValues implements onced.Values.
-func (k *Keeper) ReadValues(_ context.Context, r onced.ReadValuesRequest) (onced.ReadValuesResult, error) {
+// ReadValues implements redistable.Values.
+func (k *Keeper) ReadValues(_ context.Context, r redistable.ReadValuesRequest) (redistable.ReadValuesResult, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.down != nil {
-		return onced.ReadValuesResult{}, k.down
+		return redistable.ReadValuesResult{}, k.down
 	}
 	now := max(int64(k.now()), k.table.meta.Clock)
 	return fsm.ReadValues(k.table, r, now)
 }
 
-// Import is like onced.Transfer's.
-func (k *Keeper) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+// Import is like admin.Transfer's.
+func (k *Keeper) Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error) {
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}

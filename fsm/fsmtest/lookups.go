@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 var _ onced.Lookups = (*Keeper)(nil)
@@ -40,8 +41,8 @@ func (k *Keeper) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Recor
 	return k.write(ctx, r.ID, r.Validate(), fsm.AnswerCommand(r))
 }
 
-// KeyHistory is like onced.History's, but has only attempts and steps.
-func (k *Keeper) KeyHistory(_ context.Context, id onced.ID) (onced.KeyHistory, error) {
+// KeyHistory is like admin.History's, but has only attempts and steps.
+func (k *Keeper) KeyHistory(_ context.Context, id onced.ID) (admin.KeyHistory, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	meta := k.table.meta

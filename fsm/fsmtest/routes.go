@@ -3,14 +3,14 @@ package fsmtest
 import (
 	"context"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/routetable"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // Routes returns the routes in the Keeper's table.
-func (k *Keeper) Routes() onced.RouteTable {
+func (k *Keeper) Routes() routelist.RouteTable {
 	submit := func(ctx context.Context, c *command.Command) (fsm.Result, error) {
 		result, _, err := k.apply(ctx, c)
 		return result, err
@@ -42,7 +42,7 @@ func (k *Keeper) Save() (restore func()) {
 	return func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		meta := backup.Meta().WithGap(onced.GapRestore)
+		meta := backup.Meta().WithGap(routelist.GapRestore)
 		meta.LastToken, meta.APITokens = k.table.Meta().LastToken, meta.APITokens.Suspended()
 		k.table = backup.Clone()
 		k.table.PutMeta(meta)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Table is a key table in memory. Writes take effect immediately. It is not safe for concurrent use.
@@ -17,7 +18,7 @@ type Table struct {
 	cancels   map[canceledOwner]int64
 	values    map[onced.ID]*fsm.Value
 	sessions  map[string]*fsm.Session
-	decisions map[fsm.DueItem]*onced.Decision
+	decisions map[fsm.DueItem]*admin.Decision
 	counts    map[string]fsm.Counts
 	meta      fsm.Meta
 }
@@ -34,7 +35,7 @@ func NewTable() *Table {
 	return &Table{
 		rows: map[onced.ID]*fsm.Row{}, cancels: map[canceledOwner]int64{}, counts: map[string]fsm.Counts{},
 		values: map[onced.ID]*fsm.Value{}, sessions: map[string]*fsm.Session{},
-		decisions: map[fsm.DueItem]*onced.Decision{},
+		decisions: map[fsm.DueItem]*admin.Decision{},
 	}
 }
 
@@ -125,12 +126,12 @@ func (t *Table) PutValue(id onced.ID, _, v *fsm.Value) { put(t.values, id, v) }
 func (t *Table) PutSession(name string, s *fsm.Session, _ int) { put(t.sessions, name, s) }
 
 // PutDecision implements fsm.Tx.
-func (t *Table) PutDecision(item fsm.DueItem, d *onced.Decision) { put(t.decisions, item, d) }
+func (t *Table) PutDecision(item fsm.DueItem, d *admin.Decision) { put(t.decisions, item, d) }
 
 // Decisions returns all decisions, newest first.
-func (t *Table) Decisions() []onced.Decision {
+func (t *Table) Decisions() []admin.Decision {
 	items := slices.SortedFunc(maps.Keys(t.decisions), func(a, b fsm.DueItem) int { return cmp.Compare(b.Decision, a.Decision) })
-	decisions := make([]onced.Decision, len(items))
+	decisions := make([]admin.Decision, len(items))
 	for i, item := range items {
 		decisions[i] = *t.decisions[item]
 	}

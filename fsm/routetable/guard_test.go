@@ -9,41 +9,43 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // with returns the claim with one more setting.
-func with(c onced.RouteClaim, name, value string) onced.RouteClaim {
-	c.Settings = append(slices.Clone(c.Settings), onced.RouteSetting{Name: name, Value: value})
+func with(c routelist.RouteClaim, name, value string) routelist.RouteClaim {
+	c.Settings = append(slices.Clone(c.Settings), routelist.RouteSetting{Name: name, Value: value})
 	return c
 }
 
-func as(purpose onced.ClaimPurpose, c onced.RouteClaim) onced.RouteClaim {
+func as(purpose routelist.ClaimPurpose, c routelist.RouteClaim) routelist.RouteClaim {
 	c.Purpose = purpose
 	return c
 }
 
 // payment returns the reserve of a gateway with a guarded route.
-func payment(c onced.RouteClaim, key, order string) onced.ReserveRequest {
+func payment(c routelist.RouteClaim, key, order string) onced.ReserveRequest {
 	r := request(c, key)
 	r.Subject = &onced.Subject{Labels: map[string]string{"order": order}, OncePer: onced.Guard{Label: "order", Name: "pay"}}
 	return r
 }
 
 // withGuard returns a world in which plain has the live key "old", and guarded has been added since.
-func withGuard(t *testing.T, service string) (w *world, plain, guarded onced.RouteClaim) {
+func withGuard(t *testing.T, service string) (w *world, plain, guarded routelist.RouteClaim) {
 	w, plain = newWorld(t), route(service, "account")
-	guarded = with(plain, onced.SettingOncePer, "order")
+	guarded = with(plain, routelist.SettingOncePer, "order")
 	w.expectClaim(plain, true)
 	w.charge(plain, "old")
-	w.expectClaim(as(onced.ClaimStart, guarded), true)
+	w.expectClaim(as(routelist.ClaimStart, guarded), true)
 	return w, plain, guarded
 }
 
 // keepClaiming lets gateways run with the routes for a while.
-func (w *world) keepClaiming(d time.Duration, claims ...onced.RouteClaim) {
+func (w *world) keepClaiming(d time.Duration, claims ...routelist.RouteClaim) {
 	w.Helper()
-	for range d / onced.ClaimInterval {
-		w.pass(onced.ClaimInterval)
+	for range d / routelist.ClaimInterval {
+		w.pass(routelist.ClaimInterval)
 		for _, c := range claims {
 			w.expectClaim(c, true)
 		}
@@ -52,13 +54,13 @@ func (w *world) keepClaiming(d time.Duration, claims ...onced.RouteClaim) {
 
 // status returns the problems and the hints of onced status.
 func (w *world) status() string {
-	s := onced.ClusterStatus{NodeID: "n1", Leader: "n1", Routes: w.list()}
+	s := admin.ClusterStatus{NodeID: "n1", Leader: "n1", Routes: w.list()}
 	s.Assess(w.now.Time())
 	return strings.Join(slices.Concat([]string{string(s.Health)}, s.Problems, s.Hints), "\n")
 }
 
 func TestAddGuard(t *testing.T) {
-	for _, service := range []string{"pay", onced.NodesService, ""} {
+	for _, service := range []string{"pay", routelist.NodesService, ""} {
 		t.Run(service, func(t *testing.T) {
 			w, plain, guarded := withGuard(t, service)
 			rec := w.reserve(payment(guarded, "new", "A"))
@@ -77,8 +79,8 @@ func TestAddGuard(t *testing.T) {
 			if got := w.status(); got != "healthy" {
 				t.Errorf("the status during the rollout is %s", got)
 			}
-			w.expectClaim(as(onced.ClaimReload, plain), false)
-			w.expectClaim(as(onced.ClaimStart, plain), false)
+			w.expectClaim(as(routelist.ClaimReload, plain), false)
+			w.expectClaim(as(routelist.ClaimStart, plain), false)
 			w.expectClaim(plain, true)
 
 			w.keepClaiming(4*time.Minute, guarded) // The rollout is over.
@@ -91,7 +93,7 @@ func TestAddGuard(t *testing.T) {
 func TestGuardInheritsKeysAndGap(t *testing.T) {
 	w, _, plain := withKeys(t)
 	gap := w.accept(false, plain).Route.Gap
-	guarded := with(plain, onced.SettingOncePer, "order")
+	guarded := with(plain, routelist.SettingOncePer, "order")
 	w.expectClaim(guarded, true)
 	if s := w.list().Find(guarded.Digest()); s.Gap != gap || s.LiveUntil < gap.Until {
 		t.Errorf("got %+v, want the gap %+v", s, gap)
@@ -100,13 +102,13 @@ func TestGuardInheritsKeysAndGap(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.keepClaiming(4*time.Minute, guarded)
-	if l := w.list(); l.Find(guarded.Digest()).Gap.OpenAt(w.now) || l.Find(plain.Digest()).Status == onced.RouteActive {
+	if l := w.list(); l.Find(guarded.Digest()).Gap.OpenAt(w.now) || l.Find(plain.Digest()).Status == routelist.RouteActive {
 		t.Errorf("the gap is back, or the old settings are active: %+v", l)
 	}
 	w.expectClaim(with(guarded, "fingerprint", "raw"), false)
 
 	// The guard has no keys of its own, so it can go. The older keys stay protected.
-	other := with(plain, onced.SettingOncePer, "invoice")
+	other := with(plain, routelist.SettingOncePer, "invoice")
 	w.expectClaim(other, true)
 	w.expectClaim(with(other, "fingerprint", "raw"), false)
 }
@@ -132,7 +134,7 @@ func TestWhatKeepsAGuard(t *testing.T) {
 			w, plain, guarded := withGuard(t, "pay")
 			c.end(w, payment(guarded, "new", "A"))
 			w.pass(2 * retention)
-			w.expectClaim(as(onced.ClaimStart, plain), c.allowed)
+			w.expectClaim(as(routelist.ClaimStart, plain), c.allowed)
 		})
 	}
 }
@@ -146,7 +148,7 @@ func TestGuardSurvivesOtherChanges(t *testing.T) {
 		t.Errorf("got %+v, want a gap", a)
 	}
 	w.expectClaim(plain, false)
-	both := with(raw, onced.SettingOneAtATime, "order")
+	both := with(raw, routelist.SettingOneAtATime, "order")
 	w.expectClaim(both, true)
 	w.keepClaiming(4*time.Minute, both)
 	w.expectClaim(with(plain, "fingerprint", "raw"), false)
@@ -156,24 +158,24 @@ func TestAcceptRemovedGuard(t *testing.T) {
 	for _, service := range []string{"pay", ""} {
 		w, plain, guarded := withGuard(t, service)
 		w.complete(w.reserve(payment(guarded, "new", "A")))
-		w.expectClaim(as(onced.ClaimStart, plain), false)
+		w.expectClaim(as(routelist.ClaimStart, plain), false)
 		if got := w.status(); !strings.HasPrefix(got, "degraded") || !strings.Contains(got, "paid orders could be paid again") {
 			t.Errorf("the status is %s", got)
 		}
 		if a := w.accept(true, plain); a.Protected || a.HiddenKeys != 1 {
 			t.Errorf("the dry run says %+v", a)
 		}
-		if a := w.accept(false, plain); a.Route.Gap != (onced.Gap{}) {
+		if a := w.accept(false, plain); a.Route.Gap != (routelist.Gap{}) {
 			t.Errorf("the route has the gap %+v", a.Route.Gap)
 		}
 		w.expectClaim(guarded, false) // A gateway that still runs with the guard must not undo the decision.
-		w.expectClaim(as(onced.ClaimStart, plain), true)
+		w.expectClaim(as(routelist.ClaimStart, plain), true)
 		w.charge(plain, "again")
 
-		w.expectClaim(as(onced.ClaimReload, guarded), true)
+		w.expectClaim(as(routelist.ClaimReload, guarded), true)
 		w.expectRefusal(payment(guarded, "third", "A"), onced.CodeGuardDone, onced.RetryStop)
 		w.expectClaim(plain, true)
-		w.expectClaim(as(onced.ClaimReload, plain), false)
+		w.expectClaim(as(routelist.ClaimReload, plain), false)
 	}
 }
 
@@ -182,7 +184,7 @@ func TestAcceptRemovedGuard(t *testing.T) {
 func TestRetryAfterChangedGuard(t *testing.T) {
 	w, plain, guarded := withGuard(t, "pay")
 	w.complete(w.reserve(payment(guarded, "new", "A")))
-	other := with(plain, onced.SettingOncePer, "invoice")
+	other := with(plain, routelist.SettingOncePer, "invoice")
 	w.expectClaim(other, false)
 	w.accept(false, other)
 	w.expectRefusal(payment(other, "new", "invoice-1"), onced.CodeConflict, onced.RetryStop)
@@ -190,8 +192,8 @@ func TestRetryAfterChangedGuard(t *testing.T) {
 }
 
 func TestOtherTenantsEscapeGuard(t *testing.T) {
-	for value, protected := range map[string]bool{"order": false, "order" + onced.AcrossAccountsSuffix: true} {
-		w, guarded := newWorld(t), with(route("pay", "account"), onced.SettingOncePer, value)
+	for value, protected := range map[string]bool{"order": false, "order" + routelist.AcrossAccountsSuffix: true} {
+		w, guarded := newWorld(t), with(route("pay", "account"), routelist.SettingOncePer, value)
 		w.expectClaim(guarded, true)
 		w.complete(w.reserve(payment(guarded, "k", "A")))
 		next := with(guarded, "tenant", "single")
@@ -204,7 +206,7 @@ func TestOtherTenantsEscapeGuard(t *testing.T) {
 func TestForgottenGateway(t *testing.T) {
 	w, plain, guarded := withGuard(t, "pay")
 	w.complete(w.reserve(payment(guarded, "new", "A")))
-	w.keepClaiming(onced.RolloutTime, plain, guarded)
+	w.keepClaiming(routelist.RolloutTime, plain, guarded)
 	if got := w.status(); !strings.HasPrefix(got, "degraded") || !strings.Contains(got, "runs without its guard") {
 		t.Errorf("the status is %s", got)
 	}
@@ -212,7 +214,7 @@ func TestForgottenGateway(t *testing.T) {
 	if got, err := fsm.DecodeRoutes(routes.Append(nil)); err != nil || !reflect.DeepEqual(got, routes) {
 		t.Errorf("the routes were decoded as %+v, %v", got, err)
 	}
-	w.keepClaiming(onced.ClaimMemory, guarded)
+	w.keepClaiming(routelist.ClaimMemory, guarded)
 	if got := w.status(); got != "healthy" {
 		t.Errorf("the status afterward is %s", got)
 	}
@@ -221,13 +223,13 @@ func TestForgottenGateway(t *testing.T) {
 // TestGuardIsAnyChangeBelowItsLevel keeps the nodes of two releases identical.
 func TestGuardIsAnyChangeBelowItsLevel(t *testing.T) {
 	plain := route("pay", "account")
-	guarded := with(plain, onced.SettingOncePer, "order")
-	for level, want := range map[uint32]onced.RouteStatus{fsm.GuardLevel - 1: onced.RouteWaiting, fsm.GuardLevel: onced.RouteActive} {
+	guarded := with(plain, routelist.SettingOncePer, "order")
+	for level, want := range map[uint32]routelist.RouteStatus{fsm.GuardLevel - 1: routelist.RouteWaiting, fsm.GuardLevel: routelist.RouteActive} {
 		m := fsm.Meta{Clock: 1_000_000, RaisedLevel: level}
-		first := fsm.ClaimChange([]onced.RouteClaim{plain})
+		first := fsm.ClaimChange([]routelist.RouteClaim{plain})
 		first.Claims[0].HasOlderKeys = true
 		m.Routes, _ = m.ChangeRoutes(first)
-		m.Routes, _ = m.ChangeRoutes(fsm.ClaimChange([]onced.RouteClaim{guarded}))
+		m.Routes, _ = m.ChangeRoutes(fsm.ClaimChange([]routelist.RouteClaim{guarded}))
 		l := m.RouteList()
 		if got, version := l.Find(guarded.Digest()).Status, m.Routes.Append(nil)[0]; got != want || (version == 1) != (level < fsm.GuardLevel) {
 			t.Errorf("level %d: the route is %s, and the encoding has version %d", level, got, version)

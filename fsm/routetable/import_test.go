@@ -5,13 +5,15 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // importFrom imports the routes of another world twice.
 func (w *world) importFrom(source *world) {
 	w.Helper()
 	for range 2 {
-		if _, err := w.Import(w.Context(), onced.ImportRequest{Routes: source.list().Routes}); err != nil {
+		if _, err := w.Import(w.Context(), admin.ImportRequest{Routes: source.list().Routes}); err != nil {
 			w.Fatal(err)
 		}
 	}
@@ -19,27 +21,27 @@ func (w *world) importFrom(source *world) {
 
 // TestImportedSettings changes each kind of setting after an import. The new cluster must judge that as the old one does.
 func TestImportedSettings(t *testing.T) {
-	for _, service := range []string{"pay", onced.NodesService} {
+	for _, service := range []string{"pay", routelist.NodesService} {
 		plain := route(service, "account")
-		guarded := with(with(plain, onced.SettingOncePer, "order"), onced.SettingPays, "order")
-		for name, changed := range map[string]onced.RouteClaim{
-			"the name of the guard": with(with(plain, onced.SettingOncePer, "order, another name"), onced.SettingPays, "order"),
-			"the name of the order": with(with(plain, onced.SettingOncePer, "order"), onced.SettingPays, "order, another name"),
+		guarded := with(with(plain, routelist.SettingOncePer, "order"), routelist.SettingPays, "order")
+		for name, changed := range map[string]routelist.RouteClaim{
+			"the name of the guard": with(with(plain, routelist.SettingOncePer, "order, another name"), routelist.SettingPays, "order"),
+			"the name of the order": with(with(plain, routelist.SettingOncePer, "order"), routelist.SettingPays, "order, another name"),
 			"no guard":              plain,
-			"the secret":            with(guarded, onced.SettingSecret, "other"),
+			"the secret":            with(guarded, routelist.SettingSecret, "other"),
 		} {
 			t.Run(service+"/"+name, func(t *testing.T) {
-				source, start := newWorld(t), as(onced.ClaimStart, changed)
+				source, start := newWorld(t), as(routelist.ClaimStart, changed)
 				source.expectClaim(guarded, true)
 				source.complete(source.reserve(payment(guarded, "k", "A")))
 				source.expectClaim(start, false)
-				source.pass(2 * onced.ClaimMemory)
+				source.pass(2 * routelist.ClaimMemory)
 				source.expectClaim(guarded, true) // The refused route is forgotten.
 
 				later := newWorld(t)
 				later.importFrom(source)
 				later.expectClaim(start, false)
-				later.expectClaim(as(onced.ClaimStart, guarded), true)
+				later.expectClaim(as(routelist.ClaimStart, guarded), true)
 				later.accept(false, changed)
 				later.importFrom(source)
 				later.expectClaim(start, true)

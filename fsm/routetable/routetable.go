@@ -1,4 +1,4 @@
-// Package routetable implements [onced.RouteTable] on a table that package fsm changes. It adds what the state machine
+// Package routetable implements [routelist.RouteTable] on a table that package fsm changes. It adds what the state machine
 // cannot know, because it cannot list records.
 package routetable
 
@@ -11,9 +11,10 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/routelist"
 )
 
-// Table is a onced.RouteTable. Its functions return problems.
+// Table is a routelist.RouteTable. Its functions return problems.
 type Table struct {
 	// Read returns the current metadata.
 	Read func(ctx context.Context) (fsm.Meta, error)
@@ -23,21 +24,21 @@ type Table struct {
 	Scan func(openOnly bool, visit func(*fsm.Row) bool) error
 }
 
-var _ onced.RouteTable = Table{}
+var _ routelist.RouteTable = Table{}
 
 // maxScan limits the rows that a claim reads, because a request can be waiting for it.
 const maxScan = 100_000
 
-// ListRoutes implements onced.RouteTable.
-func (t Table) ListRoutes(ctx context.Context) (onced.RouteList, error) {
+// ListRoutes implements routelist.RouteTable.
+func (t Table) ListRoutes(ctx context.Context) (routelist.RouteList, error) {
 	meta, err := t.Read(ctx)
 	return meta.RouteList(), err
 }
 
-// ClaimRoutes implements onced.RouteTable. Most claims change nothing, and need no log entry.
-func (t Table) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (onced.RouteList, error) {
-	if err := onced.ValidateClaims(claims); err != nil {
-		return onced.RouteList{}, err
+// ClaimRoutes implements routelist.RouteTable. Most claims change nothing, and need no log entry.
+func (t Table) ClaimRoutes(ctx context.Context, claims []routelist.RouteClaim) (routelist.RouteList, error) {
+	if err := routelist.ValidateClaims(claims); err != nil {
+		return routelist.RouteList{}, err
 	}
 	meta, err := t.Read(ctx)
 	list := meta.RouteList()
@@ -49,27 +50,27 @@ func (t Table) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (once
 		err = t.findOlderKeys(&list, claims, change)
 	}
 	if err != nil {
-		return onced.RouteList{}, err
+		return routelist.RouteList{}, err
 	}
 	if next, outcome := meta.ChangeRoutes(change); next == meta.Routes && outcome == fsm.OutcomeDone {
 		return list, nil
 	}
 	if err := t.submit(ctx, change); err != nil {
-		return onced.RouteList{}, err
+		return routelist.RouteList{}, err
 	}
 	return t.ListRoutes(ctx)
 }
 
 // withUnseenKeys returns the digests of the claims' rivals that have live keys, although the state machine does not know it:
 // unfinished keys, imported ones, and those from gateways of earlier releases.
-func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (digests []string, err error) {
+func (t Table) withUnseenKeys(l *routelist.RouteList, claims []routelist.RouteClaim) (digests []string, err error) {
 	type pair struct {
-		rival *onced.RouteState
-		next  *onced.Route
+		rival *routelist.RouteState
+		next  *routelist.Route
 	}
 	var idle []pair
 	for _, c := range claims {
-		if s := l.Find(c.Digest()); s != nil && s.Status == onced.RouteActive && c.Purpose == onced.ClaimUse {
+		if s := l.Find(c.Digest()); s != nil && s.Status == routelist.RouteActive && c.Purpose == routelist.ClaimUse {
 			continue // It is allowed in any case.
 		}
 		for _, s := range l.Rivals(c) {
@@ -100,10 +101,10 @@ func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (di
 
 // findOlderKeys marks the first claims of routes that already have keys, such as those of an earlier release. If the table
 // is too large to tell, it marks all of them.
-func (t Table) findOlderKeys(l *onced.RouteList, claims []onced.RouteClaim, change *command.ChangeRoutes) error {
+func (t Table) findOlderKeys(l *routelist.RouteList, claims []routelist.RouteClaim, change *command.ChangeRoutes) error {
 	var open []int
 	for i, c := range claims {
-		if l.Find(c.Digest()) == nil && c.Purpose != onced.ClaimWait && c.Purpose != onced.ClaimWithdraw && len(l.Rivals(c)) == 0 {
+		if l.Find(c.Digest()) == nil && c.Purpose != routelist.ClaimWait && c.Purpose != routelist.ClaimWithdraw && len(l.Rivals(c)) == 0 {
 			open = append(open, i)
 		}
 	}
@@ -121,12 +122,12 @@ func (t Table) findOlderKeys(l *onced.RouteList, claims []onced.RouteClaim, chan
 	})
 }
 
-func isLive(l *onced.RouteList, row *fsm.Row) bool {
+func isLive(l *routelist.RouteList, row *fsm.Row) bool {
 	return row.StateAt(int64(l.Now)) != onced.StateAbsent
 }
 
 // isHidden reports whether a row belongs to old, and the settings of next would hide it.
-func isHidden(l *onced.RouteList, row *fsm.Row, old *onced.RouteState, next *onced.Route) bool {
+func isHidden(l *routelist.RouteList, row *fsm.Row, old *routelist.RouteState, next *routelist.Route) bool {
 	if !l.Guards || !next.ChangesOnlyGuards(&old.Route) {
 		return belongsTo(l, row, &old.Route)
 	}
@@ -142,7 +143,7 @@ func isHidden(l *onced.RouteList, row *fsm.Row, old *onced.RouteState, next *onc
 
 // belongsTo reports whether a row was written by a route, or before it added a guard. Without a digest, only its text can tell. An imported row
 // that names no route can belong to any.
-func belongsTo(l *onced.RouteList, row *fsm.Row, r *onced.Route) bool {
+func belongsTo(l *routelist.RouteList, row *fsm.Row, r *routelist.Route) bool {
 	writer := l.Find(row.Digest)
 	if writer == nil {
 		return row.Route == r.Match || row.Imported && !strings.Contains(row.Route, "/")
@@ -150,9 +151,9 @@ func belongsTo(l *onced.RouteList, row *fsm.Row, r *onced.Route) bool {
 	return writer.MayShareService(r) && writer.Name == r.Name && (slices.Equal(writer.Settings, r.Settings) || r.OnlyAddsGuards(&writer.Route))
 }
 
-// AcceptRoutes implements onced.RouteTable. It counts until three quarters of the context's time are over.
-func (t Table) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced.Acceptance, error) {
-	if err := onced.ValidateDigests(r.Digests); err != nil {
+// AcceptRoutes implements routelist.RouteTable. It counts until three quarters of the context's time are over.
+func (t Table) AcceptRoutes(ctx context.Context, r routelist.AcceptRequest) ([]routelist.Acceptance, error) {
+	if err := routelist.ValidateDigests(r.Digests); err != nil {
 		return nil, err
 	}
 	meta, err := t.Read(ctx)
@@ -166,10 +167,10 @@ func (t Table) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced
 	}
 	meta.Routes = next
 	after := meta.RouteList()
-	all, hidden := make([]onced.Acceptance, len(r.Digests)), make([][]*onced.RouteState, len(r.Digests))
+	all, hidden := make([]routelist.Acceptance, len(r.Digests)), make([][]*routelist.RouteState, len(r.Digests))
 	for i, digest := range r.Digests {
 		s := after.Find(digest)
-		if s.Status != onced.RouteActive {
+		if s.Status != routelist.RouteActive {
 			return nil, onced.Problemf(onced.CodeInvalidRequest, "the call names two different changes of the route %q; accept only one", s.Match)
 		}
 		hidden[i] = before.Hides(before.Find(digest).Claim())
@@ -192,19 +193,19 @@ func (t Table) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced
 	return all, nil
 }
 
-func describe(s *onced.RouteState, hidden []*onced.RouteState) onced.Acceptance {
-	a := onced.Acceptance{Route: *s, Changes: []string{}}
+func describe(s *routelist.RouteState, hidden []*routelist.RouteState) routelist.Acceptance {
+	a := routelist.Acceptance{Route: *s, Changes: []string{}}
 	for _, old := range hidden {
 		a.Changes = append(a.Changes, s.Changes(&old.Route)...)
 	}
 	slices.Sort(a.Changes)
 	a.Changes = slices.Compact(a.Changes)
-	a.Protected = s.Lookup && !slices.Contains(a.Changes, onced.SettingKeyFrom) && s.GuardHarm(hidden) == ""
+	a.Protected = s.Lookup && !slices.Contains(a.Changes, routelist.SettingKeyFrom) && s.GuardHarm(hidden) == ""
 	return a
 }
 
 // count sets the HiddenKeys of each acceptance.
-func (t Table) count(ctx context.Context, l *onced.RouteList, hidden [][]*onced.RouteState, all []onced.Acceptance) error {
+func (t Table) count(ctx context.Context, l *routelist.RouteList, hidden [][]*routelist.RouteState, all []routelist.Acceptance) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
@@ -213,7 +214,7 @@ func (t Table) count(ctx context.Context, l *onced.RouteList, hidden [][]*onced.
 	return t.Scan(false, func(row *fsm.Row) bool {
 		late := ctx.Err() != nil
 		for i := range all {
-			wrote := func(s *onced.RouteState) bool { return isHidden(l, row, s, &all[i].Route.Route) }
+			wrote := func(s *routelist.RouteState) bool { return isHidden(l, row, s, &all[i].Route.Route) }
 			if all[i].AtLeast = late; isLive(l, row) && slices.ContainsFunc(hidden[i], wrote) {
 				all[i].HiddenKeys++
 			}
@@ -224,15 +225,15 @@ func (t Table) count(ctx context.Context, l *onced.RouteList, hidden [][]*onced.
 
 // StartGaps gives active routes a gap, on behalf of an operator. A repeated call starts the gaps again.
 func (t Table) StartGaps(ctx context.Context, digests []string) error {
-	if err := onced.ValidateDigests(digests); err != nil {
+	if err := routelist.ValidateDigests(digests); err != nil {
 		return err
 	}
 	return t.submit(ctx, &command.ChangeRoutes{StartGap: digests})
 }
 
-// EndGaps implements onced.RouteTable.
+// EndGaps implements routelist.RouteTable.
 func (t Table) EndGaps(ctx context.Context, digests []string) error {
-	if err := onced.ValidateDigests(digests); err != nil {
+	if err := routelist.ValidateDigests(digests); err != nil {
 		return err
 	}
 	return t.submit(ctx, &command.ChangeRoutes{EndGap: digests, EndAllGaps: len(digests) == 0})

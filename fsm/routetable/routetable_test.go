@@ -9,7 +9,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 )
 
 const retention = time.Hour
@@ -29,31 +31,31 @@ func newWorld(t *testing.T) *world {
 
 func (w *world) pass(d time.Duration) { w.now = w.now.Add(d) }
 
-func route(service, scope string) onced.RouteClaim {
-	return onced.RouteClaim{Purpose: onced.ClaimUse, Route: onced.Route{
-		Service: service, Name: "POST /charge", Match: "POST /charge", Settings: []onced.RouteSetting{{Name: "scope", Value: scope}},
+func route(service, scope string) routelist.RouteClaim {
+	return routelist.RouteClaim{Purpose: routelist.ClaimUse, Route: routelist.Route{
+		Service: service, Name: "POST /charge", Match: "POST /charge", Settings: []routelist.RouteSetting{{Name: "scope", Value: scope}},
 		Lookup: true, RetentionMs: retention.Milliseconds(), LeaseMs: 5000, TimeoutMs: 10_000, ProbeAfterMs: 20_000,
 	}}
 }
 
 // claim reports whether the cluster allows the route.
-func (w *world) claim(c onced.RouteClaim) bool {
+func (w *world) claim(c routelist.RouteClaim) bool {
 	w.Helper()
-	l, err := w.Routes().ClaimRoutes(w.Context(), []onced.RouteClaim{c})
+	l, err := w.Routes().ClaimRoutes(w.Context(), []routelist.RouteClaim{c})
 	if err != nil {
 		w.Fatal(err)
 	}
 	return l.Allows(c)
 }
 
-func (w *world) expectClaim(c onced.RouteClaim, allowed bool) {
+func (w *world) expectClaim(c routelist.RouteClaim, allowed bool) {
 	w.Helper()
 	if w.claim(c) != allowed {
 		w.Fatalf("the claim of %v of %q: allowed is %t", c.Settings, c.Service, !allowed)
 	}
 }
 
-func (w *world) list() *onced.RouteList {
+func (w *world) list() *routelist.RouteList {
 	w.Helper()
 	l, err := w.Routes().ListRoutes(w.Context())
 	if err != nil {
@@ -62,9 +64,9 @@ func (w *world) list() *onced.RouteList {
 	return &l
 }
 
-func (w *world) accept(dryRun bool, claims ...onced.RouteClaim) onced.Acceptance {
+func (w *world) accept(dryRun bool, claims ...routelist.RouteClaim) routelist.Acceptance {
 	w.Helper()
-	r := onced.AcceptRequest{DryRun: dryRun}
+	r := routelist.AcceptRequest{DryRun: dryRun}
 	for _, c := range claims {
 		r.Digests = append(r.Digests, c.Digest())
 	}
@@ -76,7 +78,7 @@ func (w *world) accept(dryRun bool, claims ...onced.RouteClaim) onced.Acceptance
 }
 
 // request returns the reserve of a gateway with the route.
-func request(c onced.RouteClaim, key string) onced.ReserveRequest {
+func request(c routelist.RouteClaim, key string) onced.ReserveRequest {
 	return onced.ReserveRequest{
 		ID: onced.ID{Tenant: "t", Scope: c.Setting("scope"), Key: onced.Key(key)}, Fingerprint: "f" + c.Setting("fingerprint"),
 		Lease: 5 * time.Second, Retention: retention, Timeout: 10 * time.Second, ProbeAfter: 20 * time.Second,
@@ -100,7 +102,7 @@ func (w *world) complete(rec onced.Record) {
 	}
 }
 
-func (w *world) charge(c onced.RouteClaim, key string) {
+func (w *world) charge(c routelist.RouteClaim, key string) {
 	w.Helper()
 	w.complete(w.reserve(request(c, key)))
 }
@@ -113,7 +115,7 @@ func (w *world) expectRefusal(r onced.ReserveRequest, code onced.Code, advice on
 }
 
 // withKeys returns a world in which the route old has a live key, and next is waiting.
-func withKeys(t *testing.T) (w *world, old, next onced.RouteClaim) {
+func withKeys(t *testing.T) (w *world, old, next routelist.RouteClaim) {
 	w, old, next = newWorld(t), route("pay", "account"), route("pay", "route")
 	w.expectClaim(old, true)
 	w.charge(old, "k")
@@ -145,8 +147,8 @@ func TestWhatKeepsARouteLive(t *testing.T) {
 		"an unknown key": {func(w *world, r onced.ReserveRequest) { w.reserve(r) }, false},
 		"a tombstone":    {func(w *world, r onced.ReserveRequest) { r.Tombstone = 2 * retention; w.complete(w.reserve(r)) }, false},
 		"an imported key": {func(w *world, r onced.ReserveRequest) {
-			item := onced.Item{ID: r.ID, State: onced.StateCompleted, Response: &onced.Response{Status: 201}, Retention: 3 * retention}
-			if _, err := w.Import(w.Context(), onced.ImportRequest{Items: []onced.Item{item}}); err != nil {
+			item := admin.Item{ID: r.ID, State: onced.StateCompleted, Response: &onced.Response{Status: 201}, Retention: 3 * retention}
+			if _, err := w.Import(w.Context(), admin.ImportRequest{Items: []admin.Item{item}}); err != nil {
 				w.Fatal(err)
 			}
 		}, false},
@@ -234,7 +236,7 @@ func TestAcceptRefuses(t *testing.T) {
 	third := route("pay", "third")
 	w.expectClaim(third, false)
 	for _, digests := range [][]string{{"nothing"}, {next.Digest(), third.Digest()}} {
-		if _, err := w.Routes().AcceptRoutes(t.Context(), onced.AcceptRequest{Digests: digests}); onced.CodeOf(err) != onced.CodeInvalidRequest {
+		if _, err := w.Routes().AcceptRoutes(t.Context(), routelist.AcceptRequest{Digests: digests}); onced.CodeOf(err) != onced.CodeInvalidRequest {
 			t.Errorf("%v: got %v", digests, err)
 		}
 	}
@@ -244,9 +246,9 @@ func TestAcceptRefuses(t *testing.T) {
 func TestNoLookupProtectsAnotherKey(t *testing.T) {
 	w, old, next := withKeys(t)
 	keyFrom := old
-	keyFrom.Settings = append(slices.Clone(old.Settings), onced.RouteSetting{Name: onced.SettingKeyFrom, Value: "body:/id"})
+	keyFrom.Settings = append(slices.Clone(old.Settings), routelist.RouteSetting{Name: routelist.SettingKeyFrom, Value: "body:/id"})
 	next.Lookup = false
-	for _, c := range []onced.RouteClaim{keyFrom, next} {
+	for _, c := range []routelist.RouteClaim{keyFrom, next} {
 		if w.expectClaim(c, false); w.accept(true, c).Protected {
 			t.Errorf("the dry run reports %v as protected", c.Route)
 		}
@@ -256,7 +258,7 @@ func TestNoLookupProtectsAnotherKey(t *testing.T) {
 func TestConflictWithOlderRecord(t *testing.T) {
 	w, old, _ := withKeys(t)
 	next := old
-	next.Settings = append(slices.Clone(old.Settings), onced.RouteSetting{Name: "fingerprint", Value: "raw"})
+	next.Settings = append(slices.Clone(old.Settings), routelist.RouteSetting{Name: "fingerprint", Value: "raw"})
 	w.expectClaim(next, false)
 	w.accept(false, next)
 	if err := w.Routes().EndGaps(t.Context(), nil); err != nil {
@@ -274,7 +276,7 @@ func TestUnnamedServices(t *testing.T) {
 	w.expectClaim(first, true)
 	w.charge(first, "k")
 	reload := second
-	reload.Purpose, reload.Replaces = onced.ClaimReload, []string{first.Digest()}
+	reload.Purpose, reload.Replaces = routelist.ClaimReload, []string{first.Digest()}
 	w.expectClaim(reload, false)
 	w.expectClaim(second, true) // It may be another service.
 	w.expectClaim(reload, false)
@@ -297,7 +299,7 @@ func TestRenamedServiceIsDoubted(t *testing.T) {
 	w, old, _ := withKeys(t)
 	renamed := route("payment", "other")
 	for _, oldRuns := range []bool{true, false} {
-		w.pass(onced.ClaimMemory)
+		w.pass(routelist.ClaimMemory)
 		if w.expectClaim(renamed, true); oldRuns {
 			w.claim(old)
 		}
@@ -332,14 +334,14 @@ func TestGapAfterRestore(t *testing.T) {
 	w.pass(time.Second)
 	w.expectClaim(unknown, true)
 	known.TimeoutMs += known.LeaseMs // A holder with the old timeout may start until its lease ends.
-	for _, c := range []onced.RouteClaim{known, unknown} {
+	for _, c := range []routelist.RouteClaim{known, unknown} {
 		window := protect.AttemptWindow{Timeout: time.Duration(c.TimeoutMs) * time.Millisecond, After: 20 * time.Second}
 		want := window.Ends(onced.Record{LeaseExpiresAt: began.Add(time.Minute), Lease: time.Minute})
 		if rec := w.reserve(request(c, "k")); rec.GapQuietAt != want {
 			t.Errorf("%s: the reservation is quiet at %d, want %d", c.Service, rec.GapQuietAt, want)
 		}
 	}
-	if g := w.list().Gap; g.Cause != onced.GapRestore || g.Since != began || g.Until != g.QuietAt.Add(retention) {
+	if g := w.list().Gap; g.Cause != routelist.GapRestore || g.Since != began || g.Until != g.QuietAt.Add(retention) {
 		t.Errorf("the cluster has the gap %+v", g)
 	}
 	if err := w.Routes().EndGaps(t.Context(), []string{unknown.Digest()}); err != nil {
@@ -354,7 +356,7 @@ func TestGapAfterRestore(t *testing.T) {
 	}
 	late := route("late", "late")
 	w.expectClaim(late, true)
-	if w.reserve(request(known, "k3")).GapQuietAt != 0 || w.reserve(request(late, "k3")).GapQuietAt != 0 || w.list().Gap != (onced.Gap{}) {
+	if w.reserve(request(known, "k3")).GapQuietAt != 0 || w.reserve(request(late, "k3")).GapQuietAt != 0 || w.list().Gap != (routelist.Gap{}) {
 		t.Error("a gap is left")
 	}
 }
@@ -381,14 +383,14 @@ func TestOperatorReleasesKeyInGap(t *testing.T) {
 func TestOnlyRecentClaimsCount(t *testing.T) {
 	w, old, next := withKeys(t)
 	for range 50 {
-		w.pass(onced.ClaimInterval)
+		w.pass(routelist.ClaimInterval)
 		if l := w.list(); !l.Running(l.Find(old.Digest())) || !l.Requested(l.Find(next.Digest())) {
 			t.Fatal("a repeated claim was forgotten")
 		}
 		w.claim(old)
 		w.claim(next)
 	}
-	w.pass(onced.ClaimMemory)
+	w.pass(routelist.ClaimMemory)
 	if l := w.list(); l.Running(l.Find(old.Digest())) || l.Requested(l.Find(next.Digest())) {
 		t.Error("old claims still count")
 	}
@@ -405,9 +407,9 @@ func TestNoKeyIsHidden(t *testing.T) {
 			case 0:
 				w.pass(time.Duration(random.Int64N(int64(retention))))
 			case 1:
-				_, _ = w.Routes().AcceptRoutes(t.Context(), onced.AcceptRequest{Digests: []string{c.Digest()}})
+				_, _ = w.Routes().AcceptRoutes(t.Context(), routelist.AcceptRequest{Digests: []string{c.Digest()}})
 			case 2, 3, 4:
-				c.Purpose = []onced.ClaimPurpose{onced.ClaimUse, onced.ClaimReload, onced.ClaimWait}[random.IntN(3)]
+				c.Purpose = []routelist.ClaimPurpose{routelist.ClaimUse, routelist.ClaimReload, routelist.ClaimWait}[random.IntN(3)]
 				w.claim(c)
 			default:
 				granted, err := w.Reserve(t.Context(), request(c, fmt.Sprint("k", step)))

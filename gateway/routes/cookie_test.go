@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func cookieAccount(t testing.TB, name, secret string) Account {
@@ -81,7 +82,7 @@ func TestImportTakesTheValueOfACookie(t *testing.T) {
 }
 
 func TestAnotherSecretMovesTheKeysOfCookies(t *testing.T) {
-	describe := func(secret string) *onced.Route {
+	describe := func(secret string) *routelist.Route {
 		s, err := Compile(Config{Upstream: "http://shop", Tenant: "cookie:sid", Routes: []Route{{Match: "POST /orders"}}}, []byte(secret))
 		if err != nil {
 			t.Fatal(err)

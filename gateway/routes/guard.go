@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file compiles the options labels, once_per, and one_at_a_time (docs/guards.md).
@@ -85,13 +86,13 @@ type guardOption struct {
 // guards returns the guards that are set.
 func (p *Policy) guards() (all []guardOption) {
 	if l := p.label(p.oncePer.Label); l != nil {
-		all = append(all, guardOption{onced.SettingOncePer, p.oncePer, []label{*l}})
+		all = append(all, guardOption{routelist.SettingOncePer, p.oncePer, []label{*l}})
 	}
 	if l := p.label(p.oneAtATime.Label); l != nil {
-		all = append(all, guardOption{onced.SettingOneAtATime, p.oneAtATime, []label{*l}})
+		all = append(all, guardOption{routelist.SettingOneAtATime, p.oneAtATime, []label{*l}})
 	}
 	if p.HasPays() {
-		all = append(all, guardOption{onced.SettingPays, p.pays.guard.Guard(), p.pays.order})
+		all = append(all, guardOption{routelist.SettingPays, p.pays.guard.Guard(), p.pays.order})
 	}
 	return all
 }
@@ -102,17 +103,17 @@ func (p *Policy) setSubject(r *Route) (err error) {
 		return optionErr("labels", err)
 	}
 	if p.oncePer, err = p.compileGuard(r.OncePer); err != nil {
-		return optionErr(onced.SettingOncePer, err)
+		return optionErr(routelist.SettingOncePer, err)
 	}
 	if p.oneAtATime, err = p.compileGuard(r.OneAtATime); err != nil {
-		return optionErr(onced.SettingOneAtATime, err)
+		return optionErr(routelist.SettingOneAtATime, err)
 	}
 	if a, b := p.oncePer, p.oneAtATime; a.Name != "" && a.Name == b.Name && a != b {
-		return optionErr(onced.SettingOneAtATime, fmt.Errorf("once_per has the same name, %q, but another label or across_accounts: "+
+		return optionErr(routelist.SettingOneAtATime, fmt.Errorf("once_per has the same name, %q, but another label or across_accounts: "+
 			"give one of them its own name, such as {label: %s, name: per-%[2]s}", a.Name, b.Label))
 	}
 	if err := p.setPays(r.Pays); err != nil {
-		return optionErr(onced.SettingPays, err)
+		return optionErr(routelist.SettingPays, err)
 	}
 	if p.IsGuarded() && p.KeyOptional() && !p.HasPays() {
 		return optionErr("key", fmt.Errorf("a request without a key would escape %s: expected key: required; "+

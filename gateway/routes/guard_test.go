@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 func compileText(tenant, routes string) (*Settings, error) {
@@ -74,7 +74,7 @@ func TestValidGuards(t *testing.T) {
 }
 
 func TestGuardsInTheIdentity(t *testing.T) {
-	describe := func(routes string) onced.Route {
+	describe := func(routes string) routelist.Route {
 		s, err := compileText("single", routes)
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestGuardsInTheIdentity(t *testing.T) {
 		"{match: 'POST /orders/{o}/pay', labels: {o: 'header:x-o'}, once_per: o}":              `header:X-O, name "POST /orders/{}/pay"`,
 		payRoute("one_at_a_time: order"):                                                       "",
 	} {
-		if route := describe(routes); route.Setting(onced.SettingOncePer) != want {
+		if route := describe(routes); route.Setting(routelist.SettingOncePer) != want {
 			t.Errorf("%s: got %v, want %s", routes, route.Settings, want)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // This file refuses configurations in which a request could escape a guard through another account or another route.
@@ -77,7 +77,7 @@ func (p *Policy) checkSharedNames(other *Policy, i int) error {
 // route for another endpoint does not. It has a word in place of the guard's value, as in /orders/search, or after the last
 // word of guarded, as /orders/{order}/refund has for /orders/{order}/*.
 func (p *Policy) bypasses(guarded *Policy, g guardOption) bool {
-	hasGuard := p.HasPays() || p.HasOncePer() && g.option == onced.SettingOncePer || p.IsGuarded() && g.option == onced.SettingOneAtATime
+	hasGuard := p.HasPays() || p.HasOncePer() && g.option == routelist.SettingOncePer || p.IsGuarded() && g.option == routelist.SettingOneAtATime
 	if !p.pattern.overlaps(&guarded.pattern) || hasGuard {
 		return false
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -29,8 +30,8 @@ func checkService(name string) error {
 }
 
 // Describe returns a protected route as the cluster remembers it. service is the name under which it does.
-func (s *Settings) Describe(p *Policy, service string) onced.Route {
-	settings := slices.Concat([]onced.RouteSetting{{Name: "tenant", Value: s.Account.describe()}, {Name: onced.SettingSecret, Value: s.secretDigest}}, p.identity)
+func (s *Settings) Describe(p *Policy, service string) routelist.Route {
+	settings := slices.Concat([]routelist.RouteSetting{{Name: "tenant", Value: s.Account.describe()}, {Name: routelist.SettingSecret, Value: s.secretDigest}}, p.identity)
 	var exceptions []string // Without them, a new route could take requests from this one, and nothing would change here.
 	for _, earlier := range s.Policies[:slices.Index(s.Policies, p)] {
 		if earlier.Protected() && !slices.Contains(earlier.exceptions, p) && earlier.pattern.overlaps(&p.pattern) && !slices.Equal(earlier.identity, p.identity) {
@@ -43,7 +44,7 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	for _, g := range p.guards() {
 		settings = append(settings, setting(g.option, p.describeGuard(g)))
 	}
-	return onced.Route{
+	return routelist.Route{
 		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.AsksInGap() || p.HasPays() && !p.Observes,
 		SharedLookup: s.SharesLookup(p) && !p.HasPays(), RetentionMs: p.LongestRetention().Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
 		TimeoutMs: p.Timeout.Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
@@ -102,15 +103,15 @@ func (p *Policy) setIdentity(f Fingerprint) {
 	if p.Contract.JSONByValue && body == fingerprint.Auto {
 		numbers = "numbers by value"
 	}
-	p.identity = []onced.RouteSetting{
-		setting("scope", scope), setting(onced.SettingKeyFrom, strings.Join(sources, ", ")), setting("contract", numbers), setting("fingerprint", compared),
+	p.identity = []routelist.RouteSetting{
+		setting("scope", scope), setting(routelist.SettingKeyFrom, strings.Join(sources, ", ")), setting("contract", numbers), setting("fingerprint", compared),
 	}
 }
 
 // describeGuard describes a guard by its effect, so without the names of its label and of a path variable. Guards are no part
 // of Policy.identity, because they do not change which record a key finds.
 func (p *Policy) describeGuard(g guardOption) string {
-	return onced.DescribeGuard(p.describeSources(g.sources), g.Guard)
+	return routelist.DescribeGuard(p.describeSources(g.sources), g.Guard)
 }
 
 func (p *Policy) describeSources(sources []label) string {
@@ -130,13 +131,13 @@ func (p *Policy) describeSources(sources []label) string {
 
 func escapePointer(pointer string) string { return (&url.URL{Path: pointer}).EscapedPath() }
 
-func setting(name, value string) onced.RouteSetting {
-	return onced.RouteSetting{Name: name, Value: limit(value)}
+func setting(name, value string) routelist.RouteSetting {
+	return routelist.RouteSetting{Name: name, Value: limit(value)}
 }
 
 // limit replaces a text that is too long for the cluster by a digest.
 func limit(text string) string {
-	if len(text) > onced.MaxRouteSetting {
+	if len(text) > routelist.MaxRouteSetting {
 		return "sha256:" + shortDigest(nil, text)
 	}
 	return text
@@ -144,7 +145,7 @@ func limit(text string) string {
 
 func describeSecret(secret []byte) string {
 	if len(secret) == 0 {
-		return onced.NoSecret
+		return routelist.NoSecret
 	}
 	return shortDigest(secret, "onced gateway secret v1")
 }

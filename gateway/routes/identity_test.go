@@ -5,11 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // describeLast returns the last route of a configuration, after change.
-func describeLast(t *testing.T, secret string, change func(*Config, *Route)) onced.Route {
+func describeLast(t *testing.T, secret string, change func(*Config, *Route)) routelist.Route {
 	t.Helper()
 	c := Config{Upstream: "http://127.0.0.1:1", Tenant: "header:X-Account", Routes: []Route{{Match: "POST /Orders/{id}/pay"}}}
 	change(&c, &c.Routes[0])
@@ -69,7 +69,7 @@ func TestWhichOptionsIdentifyRequests(t *testing.T) {
 		if got := strings.Join(next.Changes(&old), " "); got != c.want || (next.Digest() == old.Digest()) != (c.want == "") {
 			t.Errorf("%s changes %q, want %q", name, got, c.want)
 		}
-		if err := onced.ValidateClaims([]onced.RouteClaim{{Route: next, Purpose: onced.ClaimUse}}); err != nil {
+		if err := routelist.ValidateClaims([]routelist.RouteClaim{{Route: next, Purpose: routelist.ClaimUse}}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestWhichOptionsIdentifyRequests(t *testing.T) {
 }
 
 func TestServiceName(t *testing.T) {
-	for name, valid := range map[string]bool{"payments.eu-1": true, onced.NodesService: false, "a b": false, "-a": false, strings.Repeat("a", 65): false} {
+	for name, valid := range map[string]bool{"payments.eu-1": true, routelist.NodesService: false, "a b": false, "-a": false, strings.Repeat("a", 65): false} {
 		if err := (Config{Upstream: "http://h:1", Tenant: "single", Service: name}).Validate(); (err == nil) != valid {
 			t.Errorf("%q: got %v", name, err)
 		}

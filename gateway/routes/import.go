@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/stored"
 )
@@ -120,7 +121,7 @@ func (p *Policy) derivesKeys() bool {
 // keyOfField returns the key of a request whose field, parameter, or path variable is the given string.
 func (p *Policy) keyOfField(value string) (onced.Key, error) {
 	const advice = "derive the key yourself, and use onced import jsonl"
-	if err := onced.CheckStoredText("key", value); err != nil {
+	if err := admin.CheckStoredText("key", value); err != nil {
 		return "", err
 	}
 	switch {

@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/gateway/internal/authorize"
 	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 )
 
 const (
@@ -76,9 +77,9 @@ type Policy struct {
 	subjectRules
 
 	pattern           pattern
-	identity          []onced.RouteSetting // see setIdentity
-	exceptions        []*Policy            // later routes that take precedence, see yieldTo
-	services          []string             // whose operations the gateway looks up, see Settings.servicesOf
+	identity          []routelist.RouteSetting // see setIdentity
+	exceptions        []*Policy                // later routes that take precedence, see yieldTo
+	services          []string                 // whose operations the gateway looks up, see Settings.servicesOf
 	account           Account
 	key               string
 	isImplied         bool   // it is the Implied of another policy

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -25,7 +26,7 @@ type SecretSearch struct {
 
 // Find returns the reading for the routes of s under the name of a service. After an error, the next call continues
 // the search.
-func (f *SecretSearch) Find(ctx context.Context, s *Settings, service string, l *onced.RouteList) ([]byte, error) {
+func (f *SecretSearch) Find(ctx context.Context, s *Settings, service string, l *routelist.RouteList) ([]byte, error) {
 	earlier := f.File.Earlier()
 	claimed, retired := f.claimed(s, service, l)
 	for f.found == nil && !bytes.Equal(claimed, earlier) {
@@ -48,7 +49,7 @@ func (f *SecretSearch) Find(ctx context.Context, s *Settings, service string, l 
 	return earlier, nil // Gateways of earlier releases may still write the first key.
 }
 
-func (f *SecretSearch) readPage(ctx context.Context, s *Settings, l *onced.RouteList) error {
+func (f *SecretSearch) readPage(ctx context.Context, s *Settings, l *routelist.RouteList) error {
 	page, err := f.Records.List(ctx, onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit, Cursor: f.cursor})
 	if err != nil {
 		return err
@@ -68,19 +69,19 @@ func (f *SecretSearch) readPage(ctx context.Context, s *Settings, l *onced.Route
 
 // claimed returns the reading that the gateways of the service have announced, or nil, and whether an operator has replaced
 // the earlier one.
-func (f *SecretSearch) claimed(s *Settings, service string, l *onced.RouteList) (best []byte, retired bool) {
-	own, bestRank := onced.Route{Service: service}, 0
+func (f *SecretSearch) claimed(s *Settings, service string, l *routelist.RouteList) (best []byte, retired bool) {
+	own, bestRank := routelist.Route{Service: service}, 0
 	for n, secret := range f.File.Readings() {
 		digest := describeSecret(secret)
 		for i := range l.Routes {
 			state, rank := &l.Routes[i], 0
 			overlaps := func(p *Policy) bool { return p.Overlaps(state.Match) }
 			switch {
-			case state.Setting(onced.SettingSecret) != digest || !own.MayShareService(&state.Route):
+			case state.Setting(routelist.SettingSecret) != digest || !own.MayShareService(&state.Route):
 			case (service == "" || state.Service != service) && !slices.ContainsFunc(s.Policies, overlaps):
-			case state.Status == onced.RouteRetired:
+			case state.Status == routelist.RouteRetired:
 				retired = retired || n == 0
-			case state.Status == onced.RouteActive && state.LiveUntil > l.Now:
+			case state.Status == routelist.RouteActive && state.LiveUntil > l.Now:
 				rank = 3
 			case l.Running(state) && bytes.Equal(secret, f.File.Value): // Without keys, all gateways agree on this one.
 				rank = 2

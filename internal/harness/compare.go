@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 )
 
 // slowClient is for calls in which a node waits for members that may not respond.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // client queries the nodes. It opens a connection for each request, because a node that was paused
@@ -60,7 +60,7 @@ func (n *Node) Delete(ctx context.Context, path string) error {
 }
 
 // Status returns the cluster's status as the node sees it.
-func (n *Node) Status(ctx context.Context) (s onced.ClusterStatus, err error) {
+func (n *Node) Status(ctx context.Context) (s admin.ClusterStatus, err error) {
 	err = n.Get(ctx, "/v1/cluster", &s)
 	return s, err
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file keeps the lasting problems of a process. Whoever notices one sets it on the [Board]. From there it
@@ -18,14 +18,14 @@ type Findings struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	list []onced.Finding // oldest first
+	list []admin.Finding // oldest first
 }
 
 // NewFindings returns an empty Board.
 func NewFindings(log *slog.Logger) *Findings { return &Findings{log: log} }
 
 // Set adds a finding, or replaces its text. An empty text removes it. Only the beginning and the end are logged.
-func (b *Findings) Set(kind onced.FindingKind, text string) {
+func (b *Findings) Set(kind admin.FindingKind, text string) {
 	switch was := b.replace(kind, text); {
 	case !was && text != "":
 		b.log.Warn(text, "finding", string(kind))
@@ -34,23 +34,23 @@ func (b *Findings) Set(kind onced.FindingKind, text string) {
 	}
 }
 
-func (b *Findings) replace(kind onced.FindingKind, text string) (was bool) {
+func (b *Findings) replace(kind admin.FindingKind, text string) (was bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	i := slices.IndexFunc(b.list, func(f onced.Finding) bool { return f.Kind == kind })
+	i := slices.IndexFunc(b.list, func(f admin.Finding) bool { return f.Kind == kind })
 	switch {
 	case i >= 0 && text == "":
 		b.list = slices.Delete(b.list, i, i+1)
 	case i >= 0:
 		b.list[i].Text = text
 	case text != "":
-		b.list = append(b.list, onced.Finding{Kind: kind, Text: text})
+		b.list = append(b.list, admin.Finding{Kind: kind, Text: text})
 	}
 	return i >= 0
 }
 
 // List returns the findings, oldest first.
-func (b *Findings) List() []onced.Finding {
+func (b *Findings) List() []admin.Finding {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.list)
@@ -63,8 +63,8 @@ func (b *Findings) Describe(descs chan<- *prometheus.Desc) { descs <- gauge }
 
 // Collect implements prometheus.Collector.
 func (b *Findings) Collect(metrics chan<- prometheus.Metric) {
-	reported := onced.MemberInfo{Findings: b.List()}
-	for _, kind := range onced.FindingKinds {
+	reported := admin.MemberInfo{Findings: b.List()}
+	for _, kind := range admin.FindingKinds {
 		value := 0.0
 		if reported.Reports(kind) {
 			value = 1

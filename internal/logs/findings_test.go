@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 )
 
@@ -17,20 +17,20 @@ func TestBoard(t *testing.T) {
 	var log bytes.Buffer
 	board, registry := logs.NewFindings(slog.New(slog.NewTextHandler(&log, nil))), prometheus.NewRegistry()
 	registry.MustRegister(board)
-	board.Set(onced.FindingNodeList, "")
-	board.Set(onced.FindingMovedNode, "moved")
-	board.Set(onced.FindingSlowDisk, "slow")
-	board.Set(onced.FindingSlowDisk, "slower")
-	board.Set(onced.FindingMovedNode, "")
+	board.Set(admin.FindingNodeList, "")
+	board.Set(admin.FindingMovedNode, "moved")
+	board.Set(admin.FindingSlowDisk, "slow")
+	board.Set(admin.FindingSlowDisk, "slower")
+	board.Set(admin.FindingMovedNode, "")
 
-	if got, want := board.List(), []onced.Finding{{Kind: onced.FindingSlowDisk, Text: "slower"}}; !slices.Equal(got, want) {
+	if got, want := board.List(), []admin.Finding{{Kind: admin.FindingSlowDisk, Text: "slower"}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if text := log.String(); strings.Count(text, "level=WARN") != 2 || strings.Count(text, "level=INFO") != 1 {
 		t.Errorf("want two beginnings and one end in the log:\n%s", text)
 	}
 	families, err := registry.Gather()
-	if err != nil || len(families) != 1 || len(families[0].Metric) != len(onced.FindingKinds) {
+	if err != nil || len(families) != 1 || len(families[0].Metric) != len(admin.FindingKinds) {
 		t.Fatalf("got %v, %v", families, err)
 	}
 	for _, m := range families[0].Metric {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file keeps the last elections and warnings of a node in memory, as short texts for operators. The log
@@ -31,7 +32,7 @@ type Notices struct {
 }
 
 type entry struct {
-	onced.Notice
+	admin.Notice
 	message string // the message of a warning, without its reason; "" for other notices
 }
 
@@ -40,10 +41,10 @@ func NewNotices() *Notices { return &Notices{revision: uint64(time.Now().UnixNan
 
 // Notices returns the notices, newest last, and their revision. The revision is different after each change and after a
 // restart of the process.
-func (l *Notices) Notices() ([]onced.Notice, uint64) {
+func (l *Notices) Notices() ([]admin.Notice, uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	notices := make([]onced.Notice, len(l.entries))
+	notices := make([]admin.Notice, len(l.entries))
 	for i, e := range l.entries {
 		notices[i] = e.Notice
 	}
@@ -51,7 +52,7 @@ func (l *Notices) Notices() ([]onced.Notice, uint64) {
 }
 
 // Add adds a notice.
-func (l *Notices) Add(n onced.Notice) {
+func (l *Notices) Add(n admin.Notice) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n.Times = 1
@@ -67,7 +68,7 @@ func (l *Notices) add(e entry) {
 // warn adds a warning. It replaces the last one with the same message, so that a problem that affects many requests does
 // not displace all other notices.
 func (l *Notices) warn(r slog.Record, attrs []slog.Attr) {
-	e := entry{Notice: onced.Notice{At: onced.InstantOf(r.Time), Level: "warn", Times: 1}, message: r.Message}
+	e := entry{Notice: admin.Notice{At: onced.InstantOf(r.Time), Level: "warn", Times: 1}, message: r.Message}
 	e.Text, e.Details = describe(r.Message, attrs)
 	if r.Level >= slog.LevelError {
 		e.Level = "error"

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -59,7 +59,7 @@ func TestHandler(t *testing.T) {
 func TestMax(t *testing.T) {
 	l := NewNotices()
 	for i := range Max + 5 {
-		l.Add(onced.Notice{Text: fmt.Sprint(i)})
+		l.Add(admin.Notice{Text: fmt.Sprint(i)})
 	}
 	if notices, _ := l.Notices(); len(notices) != Max || notices[0].Text != "5" {
 		t.Errorf("got %v", notices)

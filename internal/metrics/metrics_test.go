@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestReserves checks that every reserve adds to at most one counter.
@@ -53,7 +54,7 @@ func TestReserves(t *testing.T) {
 		}
 		complete("a", "k", 0, &onced.Response{Status: 200}) // invalid: not measured
 		if got := m.Traffic(); got.Executed != 2 || got.Replayed != 1 || got.Refused != 2 || got.Unknown != 1 ||
-			got.WriteLatency[0].LeMs != 0.28 || got.WriteLatency[len(got.WriteLatency)-1] != (onced.LatencyBucket{LeMs: 10_000, Count: 2}) {
+			got.WriteLatency[0].LeMs != 0.28 || got.WriteLatency[len(got.WriteLatency)-1] != (admin.LatencyBucket{LeMs: 10_000, Count: 2}) {
 			t.Errorf("by tenant %t: got the traffic %+v", byTenant, got)
 		}
 		wants = append(wants, `onced_write_duration_seconds_count 2`, `onced_request_duration_seconds_sum{call="reserve",outcome="reserved"} 1`, `onced_batch_operations_total{call="renew",outcome="ok"} 1`,

@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // BuildInfo returns the metric that identifies the binary.
@@ -16,7 +16,7 @@ func BuildInfo(version, commit string) prometheus.Collector {
 
 // Certificates is a collector that exports the validity periods of the certificates. The function is called for each
 // scrape, because certificates can be reloaded.
-type Certificates func() []onced.Certificate
+type Certificates func() []admin.Certificate
 
 var (
 	certificateIssue = prometheus.NewDesc("onced_certificate_issue_timestamp_seconds",

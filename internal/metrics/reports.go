@@ -7,27 +7,27 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 )
 
 // reportCollector exports counts of observed and unmatched requests. A gateway and the node that receives its reports
 // count the same requests. They use different names, so that no sum contains a request twice.
 type reportCollector struct {
 	observed, unmatched *prometheus.Desc
-	totals              func() onced.Reported
+	totals              func() reports.Reported
 }
 
 // GatewayCounts returns a collector for what the gateway of this process has counted.
-func GatewayCounts(totals func() onced.Reported) prometheus.Collector {
+func GatewayCounts(totals func() reports.Reported) prometheus.Collector {
 	return newReportCollector("onced_gateway_observed_total", "onced_gateway_unmatched_total", "as counted by this gateway", totals)
 }
 
 // ReportedCounts returns a collector for what all gateways and middleware have reported to this node.
-func ReportedCounts(totals func() onced.Reported) prometheus.Collector {
+func ReportedCounts(totals func() reports.Reported) prometheus.Collector {
 	return newReportCollector("onced_observed_total", "onced_unmatched_total", "as gateways and middleware have reported them to this node", totals)
 }
 
-func newReportCollector(observed, unmatched, where string, totals func() onced.Reported) reportCollector {
+func newReportCollector(observed, unmatched, where string, totals func() reports.Reported) reportCollector {
 	return reportCollector{
 		observed: prometheus.NewDesc(observed, "Requests on routes that only observe, "+where+". The result says what would have happened, "+
 			"or is 'unrecorded' if the key could not be recorded.", []string{"route", "result"}, nil),

@@ -6,11 +6,12 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Traffic returns the counters for the status of the cluster. They include all tenants.
-func (m *Metrics) Traffic() *onced.Traffic {
-	t := &onced.Traffic{Executed: m.executed.total.Load(), Replayed: m.replayed.total.Load()}
+func (m *Metrics) Traffic() *admin.Traffic {
+	t := &admin.Traffic{Executed: m.executed.total.Load(), Replayed: m.replayed.total.Load()}
 	for code, counter := range m.reserves {
 		if code == onced.CodeOutcomeUnknown {
 			t.Unknown = counter.total.Load()
@@ -23,7 +24,7 @@ func (m *Metrics) Traffic() *onced.Traffic {
 	writes := value.GetHistogram()
 	for _, b := range writes.GetBucket() {
 		ms := math.Round(b.GetUpperBound()*1e5) / 100 // without the rounding errors of the conversion
-		t.WriteLatency = append(t.WriteLatency, onced.LatencyBucket{LeMs: ms, Count: b.GetCumulativeCount()})
+		t.WriteLatency = append(t.WriteLatency, admin.LatencyBucket{LeMs: ms, Count: b.GetCumulativeCount()})
 	}
 	t.WriteLatency[len(t.WriteLatency)-1].Count = writes.GetSampleCount()
 	return t

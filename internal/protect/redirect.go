@@ -22,7 +22,7 @@ import (
 // it instead of the conflict. The retry then finds the stored response at the second URL.
 
 // InternalScope is the scope of onced's own records in each tenant.
-const InternalScope = onced.InternalScope
+const InternalScope = stored.InternalScope
 
 // IsRedirect reports whether a status asks the client to repeat its request at another URL.
 func IsRedirect(status int) bool {
@@ -82,7 +82,7 @@ func (o *Operation) ReplayRedirect(ctx context.Context, conflict error) (onced.R
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if len(page.Records) == 0 || onced.TagsDiffer(string(page.Records[0].Key), o.Request.OwnerSuffix) {
+	if len(page.Records) == 0 || stored.TagsDiffer(string(page.Records[0].Key), o.Request.OwnerSuffix) {
 		return onced.ReserveResult{}, conflict
 	}
 	rec, err := o.internal().Get(ctx, onced.GetRequest{ID: page.Records[0].ID})

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // The rule for a fingerprint cannot change, because services of two releases run side by side, and each must replay
@@ -18,15 +19,15 @@ import (
 // (docs/internals/fingerprints.md#tags).
 func Tag(fingerprint string) string {
 	digest := strings.TrimPrefix(fingerprint, "f1:")
-	return onced.TagMark + digest[:min(len(digest), onced.TagLength)]
+	return stored.TagMark + digest[:min(len(digest), stored.TagLength)]
 }
 
 // isSameRequest reports whether a record belongs to a request, by the rule that wrote the record.
 func isSameRequest(rec onced.Record, r onced.ReserveRequest) bool {
-	if onced.TagOf(rec.Owner) == "" || onced.TagOf(r.OwnerSuffix) == "" {
+	if stored.TagOf(rec.Owner) == "" || stored.TagOf(r.OwnerSuffix) == "" {
 		return rec.Fingerprint == r.Fingerprint
 	}
-	return !onced.TagsDiffer(rec.Owner, r.OwnerSuffix)
+	return !stored.TagsDiffer(rec.Owner, r.OwnerSuffix)
 }
 
 // Matches reports whether a record belongs to the operation's request.
@@ -35,11 +36,11 @@ func (o *Operation) Matches(rec onced.Record) bool { return isSameRequest(rec, o
 // reserveTagged reserves a key, and corrects the Keeper's comparison of the fingerprints with the tags.
 func reserveTagged(ctx context.Context, k onced.Keeper, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	result, err := k.Reserve(ctx, r)
-	if onced.TagOf(r.OwnerSuffix) == "" {
+	if stored.TagOf(r.OwnerSuffix) == "" {
 		return result, err
 	}
 	if onced.CodeOf(err) == onced.CodeConflict {
-		if rec := onced.AsProblem(err).Record; rec != nil && onced.TagOf(rec.Owner) == onced.TagOf(r.OwnerSuffix) {
+		if rec := onced.AsProblem(err).Record; rec != nil && stored.TagOf(rec.Owner) == stored.TagOf(r.OwnerSuffix) {
 			r.Fingerprint = rec.Fingerprint
 			result, err = k.Reserve(ctx, r)
 		}
@@ -55,7 +56,7 @@ func reserveTagged(ctx context.Context, k onced.Keeper, r onced.ReserveRequest) 
 			return onced.ReserveResult{}, err
 		}
 	}
-	if found != nil && onced.TagsDiffer(found.Owner, r.OwnerSuffix) {
+	if found != nil && stored.TagsDiffer(found.Owner, r.OwnerSuffix) {
 		return onced.ReserveResult{}, onced.ConflictWith(*found)
 	}
 	return result, err

@@ -3,7 +3,7 @@ package protect
 import (
 	"strings"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // A fingerprint that covers only some parts of a request cannot tell a retry from another request with the same key. The
@@ -17,12 +17,12 @@ const (
 
 // Witness returns the witness of a fingerprint, for the beginning of ReserveRequest.OwnerSuffix.
 func Witness(fingerprint string) string {
-	return witnessMark + strings.TrimPrefix(Tag(fingerprint), onced.TagMark)[:witnessLength]
+	return witnessMark + strings.TrimPrefix(Tag(fingerprint), stored.TagMark)[:witnessLength]
 }
 
 // witnessOf returns the witness in an owner or its suffix, or "".
 func witnessOf(text string) string {
-	text = strings.TrimSuffix(text, onced.TagOf(text))
+	text = strings.TrimSuffix(text, stored.TagOf(text))
 	if witness := text[max(0, len(text)-len(witnessMark)-witnessLength):]; len(witness) > witnessLength && strings.HasPrefix(witness, witnessMark) {
 		return witness
 	}

@@ -6,20 +6,18 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/onced/onced"
 )
 
-// This file makes the names of routes and requests for an onced.Report. Gateways and middleware share it, so that
+// This file makes the names of routes and requests for an Report. Gateways and middleware share it, so that
 // the cluster can add up their counts.
 
 // ShortenName cuts a name to the limit of a report.
 func ShortenName(name string) string {
 	const mark = "…"
-	if len(name) <= onced.MaxReportNameBytes {
+	if len(name) <= MaxReportNameBytes {
 		return name
 	}
-	return strings.ToValidUTF8(name[:onced.MaxReportNameBytes-len(mark)], "") + mark
+	return strings.ToValidUTF8(name[:MaxReportNameBytes-len(mark)], "") + mark
 }
 
 const (
@@ -87,7 +85,7 @@ func (u *RequestNames) generalize(prefix, segment string) string {
 	default:
 		return anyID
 	}
-	if len(u.names) < maxUnmatched && len(prefix) < onced.MaxReportNameBytes && len(u.children) < maxUnmatched*maxDepth {
+	if len(u.names) < maxUnmatched && len(prefix) < MaxReportNameBytes && len(u.children) < maxUnmatched*maxDepth {
 		u.children[prefix] = append(known, strings.Clone(segment))
 	}
 	return segment

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/onced/onced"
 )
 
 func TestRequests(t *testing.T) {
@@ -27,7 +25,7 @@ func TestRequests(t *testing.T) {
 		t.Errorf("one missing route has %d names", n)
 	}
 	for i := range 1000 {
-		if name, _ := u.Name(letters(i), strings.Repeat("/"+strings.Repeat("a", 30), 20)); len(name) > onced.MaxReportNameBytes {
+		if name, _ := u.Name(letters(i), strings.Repeat("/"+strings.Repeat("a", 30), 20)); len(name) > MaxReportNameBytes {
 			t.Fatalf("a name has %d bytes", len(name))
 		}
 	}

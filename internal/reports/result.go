@@ -3,14 +3,14 @@ package reports
 import "github.com/onced/onced"
 
 // ResultOf returns the result of an observed request whose reserve has failed with err.
-func ResultOf(err error) onced.ObservedResult {
+func ResultOf(err error) ObservedResult {
 	switch onced.CodeOf(err) {
 	case onced.CodeRequestInProgress:
-		return onced.ObservedRunning
+		return ObservedRunning
 	case onced.CodeOutcomeUnknown:
-		return onced.ObservedUnknown
+		return ObservedUnknown
 	case onced.CodeConflict, onced.CodeKeyExpired:
-		return onced.ObservedRefused
+		return ObservedRefused
 	}
-	return onced.ObservedUnrecorded
+	return ObservedUnrecorded
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/onced/onced"
 )
 
 const (
@@ -19,8 +17,8 @@ const (
 // Sender sends the counts of a gateway to its cluster. It sends each count at most once, and keeps it while the cluster is
 // down. Set To and Totals before the first call. It is safe for concurrent use.
 type Sender struct {
-	To     onced.Reporter
-	Totals func() onced.Reported // see Store.Totals
+	To     Reporter
+	Totals func() Reported // see Store.Totals
 	// FailedReload returns Report.FailedReload. It can be nil.
 	FailedReload func() string
 
@@ -32,7 +30,7 @@ type Sender struct {
 // counter identifies a count. That of a request has no result.
 type counter struct {
 	name   string
-	result onced.ObservedResult
+	result ObservedResult
 }
 
 // Run sends reports until ctx ends.
@@ -54,12 +52,12 @@ func (s *Sender) Send(ctx context.Context) {
 	defer s.mu.Unlock()
 	if s.FailedReload != nil {
 		if name := s.FailedReload(); name != "" {
-			s.report(ctx, onced.Report{FailedReload: name})
+			s.report(ctx, Report{FailedReload: name})
 		}
 	}
 	totals := s.Totals()
 	if len(totals.Warnings) > 0 {
-		s.report(ctx, onced.Report{Warnings: totals.Warnings})
+		s.report(ctx, Report{Warnings: totals.Warnings})
 	}
 	counts := map[counter]uint64{}
 	for _, o := range totals.Observed {
@@ -80,13 +78,13 @@ func (s *Sender) Send(ctx context.Context) {
 	if s.announcedAt = time.Now(); s.sent == nil {
 		s.sent = map[counter]uint64{}
 	}
-	for chunk := range slices.Chunk(news, onced.MaxReportEntries) {
-		var r onced.Report
+	for chunk := range slices.Chunk(news, MaxReportEntries) {
+		var r Report
 		for _, c := range chunk {
 			if n := counts[c] - s.sent[c]; c.result == "" {
-				r.Unmatched = append(r.Unmatched, onced.UnmatchedCount{Request: c.name, Count: n})
+				r.Unmatched = append(r.Unmatched, UnmatchedCount{Request: c.name, Count: n})
 			} else {
-				r.Observed = append(r.Observed, onced.ObservedCount{Route: c.name, Result: c.result, Count: n})
+				r.Observed = append(r.Observed, ObservedCount{Route: c.name, Result: c.result, Count: n})
 			}
 			s.sent[c] = counts[c]
 		}
@@ -99,9 +97,9 @@ func (s *Sender) Send(ctx context.Context) {
 // announce sends at least one report without counts, and reports whether all have arrived.
 func (s *Sender) announce(ctx context.Context, routes []string) bool {
 	for first := true; first || len(routes) > 0; first = false {
-		var r onced.Report
-		for ; len(routes) > 0 && len(r.Observed) < onced.MaxReportEntries; routes = routes[1:] {
-			r.Observed = append(r.Observed, onced.ObservedCount{Route: routes[0], Result: onced.ObservedFirst})
+		var r Report
+		for ; len(routes) > 0 && len(r.Observed) < MaxReportEntries; routes = routes[1:] {
+			r.Observed = append(r.Observed, ObservedCount{Route: routes[0], Result: ObservedFirst})
 		}
 		if !s.report(ctx, r) {
 			return false
@@ -111,7 +109,7 @@ func (s *Sender) announce(ctx context.Context, routes []string) bool {
 }
 
 // report sends one report, and reports whether it has arrived.
-func (s *Sender) report(ctx context.Context, r onced.Report) bool {
+func (s *Sender) report(ctx context.Context, r Report) bool {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	return s.To.Report(ctx, r) == nil

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -18,8 +17,8 @@ type lossyNode struct {
 	loses atomic.Bool
 }
 
-func (n *lossyNode) Report(ctx context.Context, r onced.Report) error {
-	if len(r.Observed) > onced.MaxReportEntries {
+func (n *lossyNode) Report(ctx context.Context, r Report) error {
+	if len(r.Observed) > MaxReportEntries {
 		return errors.New("too many entries")
 	}
 	if err := n.Store.Report(ctx, r); !n.loses.Load() {
@@ -35,15 +34,15 @@ func TestSenderSendsEachCountOnce(t *testing.T) {
 		var node lossyNode
 		count := func() {
 			for i := range routes {
-				_ = gateway.Report(t.Context(), onced.Report{
-					Observed:  []onced.ObservedCount{{Route: fmt.Sprint(i), Result: onced.ObservedUnrecorded, Count: 1}},
-					Unmatched: []onced.UnmatchedCount{{Request: "u", Count: 1}},
+				_ = gateway.Report(t.Context(), Report{
+					Observed:  []ObservedCount{{Route: fmt.Sprint(i), Result: ObservedUnrecorded, Count: 1}},
+					Unmatched: []UnmatchedCount{{Request: "u", Count: 1}},
 				})
 			}
 		}
 		count()
 		observing := gateway.Totals().Observing
-		go (&Sender{To: &node, Totals: func() onced.Reported {
+		go (&Sender{To: &node, Totals: func() Reported {
 			r := gateway.Totals()
 			r.Observing = observing
 			return r
@@ -67,7 +66,7 @@ func TestSenderSendsEachCountOnce(t *testing.T) {
 func TestSenderPassesWarningsOn(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var gateway, node Store
-		_ = gateway.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: "breaker", Subject: "POST /charge"}}})
+		_ = gateway.Report(t.Context(), Report{Warnings: []Warning{{Kind: "breaker", Subject: "POST /charge"}}})
 		go (&Sender{To: &node, Totals: gateway.Totals}).Run(t.Context())
 		for _, want := range []string{"[{breaker POST /charge}]", "[]"} {
 			time.Sleep(30 * time.Second)

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/onced/onced"
 )
 
 const (
@@ -43,9 +41,9 @@ type Store struct {
 	mu       sync.Mutex
 	routes   table
 	requests table
-	reloads  table                       // the gateways whose reload has failed
-	steps    table                       // those whose result was not kept
-	warnings map[onced.Warning]time.Time // when each was last reported
+	reloads  table                 // the gateways whose reload has failed
+	steps    table                 // those whose result was not kept
+	warnings map[Warning]time.Time // when each was last reported
 }
 
 // table contains the entries of routes or requests by their name.
@@ -53,7 +51,7 @@ type table map[string]*entry
 
 type entry struct {
 	reportedAt time.Time
-	series     map[onced.ObservedResult]*series // a request has one, with the result ""
+	series     map[ObservedResult]*series // a request has one, with the result ""
 }
 
 // series is a count over time.
@@ -67,8 +65,8 @@ type periodCount struct {
 	count uint64
 }
 
-// Report implements onced.Reporter. The report must be valid.
-func (s *Store) Report(_ context.Context, r onced.Report) error {
+// Report implements Reporter. The report must be valid.
+func (s *Store) Report(_ context.Context, r Report) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.expire()
@@ -83,7 +81,7 @@ func (s *Store) Report(_ context.Context, r onced.Report) error {
 		}
 	}
 	for _, o := range r.Observed {
-		s.routes.entry(o.Route, maxRoutes, now).add(cmp.Or(o.Result, onced.ObservedFirst), o.Count, now)
+		s.routes.entry(o.Route, maxRoutes, now).add(cmp.Or(o.Result, ObservedFirst), o.Count, now)
 	}
 	for _, u := range r.Unmatched {
 		if u.Count > 0 {
@@ -96,14 +94,14 @@ func (s *Store) Report(_ context.Context, r onced.Report) error {
 // expire deletes the entries that have left the window, and returns the time.
 func (s *Store) expire() time.Time {
 	if s.routes == nil {
-		s.routes, s.requests, s.reloads, s.steps, s.warnings = table{}, table{}, table{}, table{}, map[onced.Warning]time.Time{}
+		s.routes, s.requests, s.reloads, s.steps, s.warnings = table{}, table{}, table{}, table{}, map[Warning]time.Time{}
 	}
 	now := time.Now()
 	for _, t := range []table{s.routes, s.requests, s.steps} {
 		maps.DeleteFunc(t, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= window })
 	}
 	maps.DeleteFunc(s.reloads, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= silence })
-	maps.DeleteFunc(s.warnings, func(w onced.Warning, at time.Time) bool {
+	maps.DeleteFunc(s.warnings, func(w Warning, at time.Time) bool {
 		if w.Kind == NewIssuer { // Nothing repeats it.
 			return now.Sub(at) >= window
 		}
@@ -116,7 +114,7 @@ func (s *Store) expire() time.Time {
 func (t table) entry(name string, limit int, now time.Time) *entry {
 	name = bounded(t, name, limit)
 	if t[name] == nil {
-		t[name] = &entry{series: map[onced.ObservedResult]*series{}}
+		t[name] = &entry{series: map[ObservedResult]*series{}}
 	}
 	t[name].reportedAt = now
 	return t[name]
@@ -130,7 +128,7 @@ func bounded[V any](m map[string]V, name string, limit int) string {
 	return name
 }
 
-func (e *entry) add(result onced.ObservedResult, n uint64, now time.Time) {
+func (e *entry) add(result ObservedResult, n uint64, now time.Time) {
 	s := e.series[result]
 	if s == nil {
 		s = &series{}
@@ -148,10 +146,10 @@ func (e *entry) add(result onced.ObservedResult, n uint64, now time.Time) {
 }
 
 // plus adds two counts without an overflow.
-func plus(a, b uint64) uint64 { return min(a+b, onced.MaxReportCount) }
+func plus(a, b uint64) uint64 { return min(a+b, MaxReportCount) }
 
 // Recent returns the sums of the last 24 hours, in no particular order.
-func (s *Store) Recent() onced.Reported {
+func (s *Store) Recent() Reported {
 	return s.read(func(s *series, now time.Time) (n uint64) {
 		for _, p := range s.periods {
 			if now.Sub(p.start) < window {
@@ -163,28 +161,28 @@ func (s *Store) Recent() onced.Reported {
 }
 
 // Totals is like Recent, but its counts never fall. A name disappears after 24 hours without a report.
-func (s *Store) Totals() onced.Reported {
+func (s *Store) Totals() Reported {
 	return s.read(func(s *series, _ time.Time) uint64 { return s.total })
 }
 
-func (s *Store) read(count func(*series, time.Time) uint64) (r onced.Reported) {
+func (s *Store) read(count func(*series, time.Time) uint64) (r Reported) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.expire()
 	r.FailedReloads, r.Warnings = slices.Collect(maps.Keys(s.reloads)), slices.Collect(maps.Keys(s.warnings))
 	for step := range s.steps {
-		r.Warnings = append(r.Warnings, onced.Warning{Kind: LostResult, Subject: step})
+		r.Warnings = append(r.Warnings, Warning{Kind: LostResult, Subject: step})
 	}
 	for route, e := range s.routes {
 		if now.Sub(e.reportedAt) < silence {
 			r.Observing = append(r.Observing, route)
 		}
 		for result, series := range e.series {
-			r.Observed = append(r.Observed, onced.ObservedCount{Route: route, Result: result, Count: count(series, now)})
+			r.Observed = append(r.Observed, ObservedCount{Route: route, Result: result, Count: count(series, now)})
 		}
 	}
 	for request, e := range s.requests {
-		r.Unmatched = append(r.Unmatched, onced.UnmatchedCount{Request: request, Count: count(e.series[""], now)})
+		r.Unmatched = append(r.Unmatched, UnmatchedCount{Request: request, Count: count(e.series[""], now)})
 	}
 	return r
 }

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -13,12 +12,12 @@ func TestStoreKeeps24Hours(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var s Store
 		report := func(n uint64) {
-			_ = s.Report(t.Context(), onced.Report{
-				Observed:  []onced.ObservedCount{{Route: "r", Result: onced.ObservedReplayed, Count: n}},
-				Unmatched: []onced.UnmatchedCount{{Request: "u", Count: n}},
+			_ = s.Report(t.Context(), Report{
+				Observed:  []ObservedCount{{Route: "r", Result: ObservedReplayed, Count: n}},
+				Unmatched: []UnmatchedCount{{Request: "u", Count: n}},
 			})
 		}
-		want := func(r onced.Reported, text string) {
+		want := func(r Reported, text string) {
 			t.Helper()
 			if got := fmt.Sprint(Sum(r)); got != text {
 				t.Errorf("got %s, want %s", got, text)
@@ -43,16 +42,16 @@ func TestStoreKeeps24Hours(t *testing.T) {
 func TestStoreIsBounded(t *testing.T) {
 	var s Store
 	for i := range 5000 {
-		_ = s.Report(t.Context(), onced.Report{
-			Observed:  []onced.ObservedCount{{Route: fmt.Sprint(i), Result: onced.ObservedFirst, Count: onced.MaxReportCount}},
-			Unmatched: []onced.UnmatchedCount{{Request: fmt.Sprint(i), Count: 1}},
+		_ = s.Report(t.Context(), Report{
+			Observed:  []ObservedCount{{Route: fmt.Sprint(i), Result: ObservedFirst, Count: MaxReportCount}},
+			Unmatched: []UnmatchedCount{{Request: fmt.Sprint(i), Count: 1}},
 		})
 	}
 	r := Sum(s.Recent())
-	if len(r.Observed) != maxRoutes+1 || r.Observed[maxRoutes].Count != onced.MaxReportCount {
+	if len(r.Observed) != maxRoutes+1 || r.Observed[maxRoutes].Count != MaxReportCount {
 		t.Errorf("got %d routes, the last of which is %v", len(r.Observed), r.Observed[len(r.Observed)-1])
 	}
-	if want := (onced.UnmatchedCount{Request: Other, Count: 5000 - maxRequests}); len(r.Unmatched) != maxRequests+1 || r.Unmatched[0] != want {
+	if want := (UnmatchedCount{Request: Other, Count: 5000 - maxRequests}); len(r.Unmatched) != maxRequests+1 || r.Unmatched[0] != want {
 		t.Errorf("got %v", r.Unmatched)
 	}
 }
@@ -79,13 +78,13 @@ func TestWarningLastsWhileItIsRepeated(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
 		for i := range 2 * maxWarnings {
-			_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: "pattern", Subject: fmt.Sprint(i)}}})
+			_ = node.Report(t.Context(), Report{Warnings: []Warning{{Kind: "pattern", Subject: fmt.Sprint(i)}}})
 		}
 		if got := len(Sum(node.Recent(), node.Recent()).Warnings); got != maxWarnings {
 			t.Errorf("got %d warnings, want %d", got, maxWarnings)
 		}
 		time.Sleep(silence / 2)
-		_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: "pattern", Subject: "7"}}})
+		_ = node.Report(t.Context(), Report{Warnings: []Warning{{Kind: "pattern", Subject: "7"}}})
 		time.Sleep(silence / 2)
 		if got := fmt.Sprint(node.Recent().Warnings); got != "[{pattern 7}]" {
 			t.Errorf("got %s, want only the one that was repeated", got)
@@ -97,7 +96,7 @@ func TestWarningOfALostResultLastsADay(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
 		for i := range maxWarnings {
-			_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: LostResult, Subject: fmt.Sprint(i)}}})
+			_ = node.Report(t.Context(), Report{Warnings: []Warning{{Kind: LostResult, Subject: fmt.Sprint(i)}}})
 		}
 		time.Sleep(window - time.Second)
 		if got := node.Recent().Warnings; len(got) != maxSteps+1 {
@@ -113,7 +112,7 @@ func TestWarningOfALostResultLastsADay(t *testing.T) {
 func TestWarningOfANewIssuerLastsADay(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
-		_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: NewIssuer, Subject: "n1"}}})
+		_ = node.Report(t.Context(), Report{Warnings: []Warning{{Kind: NewIssuer, Subject: "n1"}}})
 		time.Sleep(window - time.Second)
 		if got := node.Recent().Warnings; len(got) != 1 {
 			t.Errorf("got %v before the day has ended", got)

@@ -3,20 +3,18 @@ package reports
 import (
 	"cmp"
 	"slices"
-
-	"github.com/onced/onced"
 )
 
 // Sum adds up what several nodes have received, and sorts it. A count of 0 remains only for a route that is observing.
-func Sum(nodes ...onced.Reported) (sum onced.Reported) {
-	observed := map[onced.ObservedCount]uint64{} // the keys have no Count
+func Sum(nodes ...Reported) (sum Reported) {
+	observed := map[ObservedCount]uint64{} // the keys have no Count
 	unmatched := map[string]uint64{}
 	for _, r := range nodes {
 		sum.Observing = append(sum.Observing, r.Observing...)
 		sum.FailedReloads = append(sum.FailedReloads, r.FailedReloads...)
 		sum.Warnings = append(sum.Warnings, r.Warnings...)
 		for _, o := range r.Observed {
-			key := onced.ObservedCount{Route: o.Route, Result: o.Result}
+			key := ObservedCount{Route: o.Route, Result: o.Result}
 			observed[key] = plus(observed[key], o.Count)
 		}
 		for _, u := range r.Unmatched {
@@ -26,7 +24,7 @@ func Sum(nodes ...onced.Reported) (sum onced.Reported) {
 	slices.Sort(sum.Observing)
 	slices.Sort(sum.FailedReloads)
 	sum.Observing, sum.FailedReloads = slices.Compact(sum.Observing), slices.Compact(sum.FailedReloads)
-	slices.SortFunc(sum.Warnings, func(a, b onced.Warning) int {
+	slices.SortFunc(sum.Warnings, func(a, b Warning) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Subject, b.Subject))
 	})
 	sum.Warnings = slices.Compact(sum.Warnings)
@@ -35,15 +33,15 @@ func Sum(nodes ...onced.Reported) (sum onced.Reported) {
 			sum.Observed = append(sum.Observed, o)
 		}
 	}
-	slices.SortFunc(sum.Observed, func(a, b onced.ObservedCount) int {
+	slices.SortFunc(sum.Observed, func(a, b ObservedCount) int {
 		return cmp.Or(cmp.Compare(a.Route, b.Route), cmp.Compare(a.Result, b.Result))
 	})
 	for request, n := range unmatched {
 		if n > 0 {
-			sum.Unmatched = append(sum.Unmatched, onced.UnmatchedCount{Request: request, Count: n})
+			sum.Unmatched = append(sum.Unmatched, UnmatchedCount{Request: request, Count: n})
 		}
 	}
-	slices.SortFunc(sum.Unmatched, func(a, b onced.UnmatchedCount) int {
+	slices.SortFunc(sum.Unmatched, func(a, b UnmatchedCount) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Request, b.Request))
 	})
 	return sum

@@ -27,7 +27,7 @@ const (
 // NoteID returns the ID of an internal record about an operation. It contains a digest of the key, because the key itself can be
 // too long.
 func NoteID(kind string, operation onced.ID) onced.ID {
-	return onced.ID{Tenant: operation.Tenant, Scope: onced.InternalScope, Key: onced.Key(kind + "." + KeyDigest(operation))}
+	return onced.ID{Tenant: operation.Tenant, Scope: InternalScope, Key: onced.Key(kind + "." + KeyDigest(operation))}
 }
 
 // RedirectLabel is the label of a stored redirect. Its value is the KeyDigest of the operation, by which an erasure finds it.
@@ -91,7 +91,7 @@ func EraseNotification(body []byte) (about NoteAbout, erased []byte, ok bool) {
 	if data := members["data"]; data != nil { // It is an event.
 		about, members["data"], ok = EraseNotification(data)
 	} else {
-		reason, _ := json.Marshal(onced.ErasedReason)
+		reason, _ := json.Marshal(ErasedReason)
 		if old := members["unknown_reason"]; old != nil && !bytes.Equal(old, reason) {
 			ok, members["unknown_reason"] = true, reason
 		}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // clusterPrefix begins the tokens that the cluster stores. A node that is cut off can thus still refuse all others.
@@ -23,10 +23,10 @@ func InCluster(token string) bool {
 }
 
 // Digest returns what the cluster stores instead of a token.
-func Digest(token string) onced.TokenDigest { return sha256.Sum256([]byte(token)) }
+func Digest(token string) admin.TokenDigest { return sha256.Sum256([]byte(token)) }
 
 // CredentialOf returns the credential of a token in the cluster. It ignores the roles of later releases.
-func CredentialOf(t onced.APIToken) Credential {
+func CredentialOf(t admin.APIToken) Credential {
 	c := Credential{Name: t.Name, Tenant: t.Tenant}
 	for _, name := range t.Roles {
 		role, _ := ParseRoles(name)

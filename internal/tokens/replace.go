@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // maxWarnedTenants limits the tenants that a warning lists.
@@ -14,7 +14,7 @@ const maxWarnedTenants = 5
 
 // TenantWarning returns a warning if a new token could replace one with another default tenant, and otherwise "".
 // Revoked and expired tokens count, because a token is often replaced only after it has ended.
-func (c Credential) TenantWarning(file []Credential, cluster []onced.APIToken) string {
+func (c Credential) TenantWarning(file []Credential, cluster []admin.APIToken) string {
 	replaced := c.Roles & MayUseKeys
 	if c.Roles&RoleGateway != 0 && c.DefaultTenant() == FallbackTenant {
 		replaced |= RoleClient // A service changes from client to gateway when it begins to use accounts.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 func TestTenantWarning(t *testing.T) {
@@ -23,8 +23,8 @@ func TestTenantWarning(t *testing.T) {
 		{"from client to gateway", Credential{"old", "shop", RoleClient}, Credential{"new", "default", RoleGateway}, "--default-tenant"},
 		{"a role without keys", Credential{"old", "ops", RoleAdmin}, Credential{"new", "default", RoleAdmin}, ""},
 	} {
-		revoked := onced.APIToken{Name: c.old.Name, Tenant: c.old.Tenant, Roles: c.old.Roles.Names(), State: onced.APITokenRevoked}
-		for _, got := range []string{c.next.TenantWarning([]Credential{c.old}, nil), c.next.TenantWarning(nil, []onced.APIToken{revoked})} {
+		revoked := admin.APIToken{Name: c.old.Name, Tenant: c.old.Tenant, Roles: c.old.Roles.Names(), State: admin.APITokenRevoked}
+		for _, got := range []string{c.next.TenantWarning([]Credential{c.old}, nil), c.next.TenantWarning(nil, []admin.APIToken{revoked})} {
 			warns := strings.Contains(got, `the token old has "shop"`) && strings.HasSuffix(got, c.cure)
 			if (c.cure == "" && got != "") || (c.cure != "" && !warns) {
 				t.Errorf("%s: got %q, want the cure %q", c.name, got, c.cure)
@@ -41,9 +41,9 @@ func TestTenantWarningAfterRevocation(t *testing.T) {
 		{"shop", "default", "shop", false}, // The operator has followed the first warning.
 		{"default", "shop", "default", true},
 	} {
-		cluster := []onced.APIToken{
-			{Name: "live", Tenant: c.live, Roles: []string{"gateway"}, State: onced.APITokenActive},
-			{Name: "revoked", Tenant: c.revoked, Roles: []string{"gateway"}, State: onced.APITokenRevoked},
+		cluster := []admin.APIToken{
+			{Name: "live", Tenant: c.live, Roles: []string{"gateway"}, State: admin.APITokenActive},
+			{Name: "revoked", Tenant: c.revoked, Roles: []string{"gateway"}, State: admin.APITokenRevoked},
 		}
 		if got := (Credential{"new", c.next, RoleGateway}).TenantWarning(nil, cluster); (got != "") != c.warns {
 			t.Errorf("%+v: got %q", c, got)

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file reads the times of an import: RFC 3339, and what PostgreSQL writes as text, in CSV, and in JSON.
 
 // Never is the expiry infinity.
-const Never = onced.MaxInstant
+const Never = admin.MaxInstant
 
 var (
 	isoForm = regexp.MustCompile(`^(\d{4})[-/](\d\d)[-/](\d\d)(?:[T ](\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? ?(.*))?$`)

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 type historyBody struct {
@@ -40,7 +41,7 @@ type decisionBody struct {
 	Attempt uint32        `json:"attempt"`
 }
 
-func newDecisions(decisions []onced.Decision) []decisionBody {
+func newDecisions(decisions []admin.Decision) []decisionBody {
 	bodies := make([]decisionBody, len(decisions))
 	for i, d := range decisions {
 		bodies[i] = decisionBody{d.At, d.Who, d.Action, d.Reason, d.Tenant, d.Scope, string(d.Key), d.Route, d.Request, d.Attempt}
@@ -48,17 +49,17 @@ func newDecisions(decisions []onced.Decision) []decisionBody {
 	return bodies
 }
 
-func decisionsOf(bodies []decisionBody) []onced.Decision {
-	decisions := make([]onced.Decision, len(bodies))
+func decisionsOf(bodies []decisionBody) []admin.Decision {
+	decisions := make([]admin.Decision, len(bodies))
 	for i, b := range bodies {
-		decisions[i] = onced.Decision{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, At: b.At, Who: b.Who,
+		decisions[i] = admin.Decision{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, At: b.At, Who: b.Who,
 			Action: b.Action, Reason: b.Reason, Route: b.Route, Request: b.Request, Attempt: b.Attempt}
 	}
 	return decisions
 }
 
 // EncodeKeyHistory returns the history of a key as JSON. It includes the decisions only if the caller may see them.
-func EncodeKeyHistory(h onced.KeyHistory, withDecisions bool) []byte {
+func EncodeKeyHistory(h admin.KeyHistory, withDecisions bool) []byte {
 	b := historyBody{Replays: &replaysBody{h.Replays.Count, h.Replays.LastAt, h.Replays.Since, h.Replays.Complete}}
 	b.Attempts, b.Step = h.Attempts, h.Step
 	for _, s := range h.Steps {
@@ -71,21 +72,21 @@ func EncodeKeyHistory(h onced.KeyHistory, withDecisions bool) []byte {
 }
 
 // DecodeKeyHistory decodes the history of a key.
-func DecodeKeyHistory(data []byte) (onced.KeyHistory, error) {
+func DecodeKeyHistory(data []byte) (admin.KeyHistory, error) {
 	var b historyBody
 	if err := decodeResponse(data, &b); err != nil {
-		return onced.KeyHistory{}, err
+		return admin.KeyHistory{}, err
 	}
 	if b.Replays == nil {
-		return onced.KeyHistory{}, errors.New("the response is not the history of a key")
+		return admin.KeyHistory{}, errors.New("the response is not the history of a key")
 	}
-	h := onced.KeyHistory{Replays: onced.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts, Step: b.Step}
+	h := admin.KeyHistory{Replays: admin.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts, Step: b.Step}
 	for _, s := range b.Steps {
 		record, err := s.Record.record()
 		if err != nil {
-			return onced.KeyHistory{}, err
+			return admin.KeyHistory{}, err
 		}
-		h.Steps = append(h.Steps, onced.StepHistory{Name: s.Name, Record: record, Attempts: s.Attempts})
+		h.Steps = append(h.Steps, admin.StepHistory{Name: s.Name, Record: record, Attempts: s.Attempts})
 	}
 	return h, nil
 }
@@ -96,18 +97,18 @@ type decisionsBody struct {
 }
 
 // EncodeDecisions returns a page of decisions as JSON.
-func EncodeDecisions(page onced.ListDecisionsResult) []byte {
+func EncodeDecisions(page admin.ListDecisionsResult) []byte {
 	return encode(decisionsBody{newDecisions(page.Decisions), &page.NextCursor})
 }
 
 // DecodeDecisions decodes a page of decisions.
-func DecodeDecisions(data []byte) (onced.ListDecisionsResult, error) {
+func DecodeDecisions(data []byte) (admin.ListDecisionsResult, error) {
 	var b decisionsBody
 	if err := decodeResponse(data, &b); err != nil {
-		return onced.ListDecisionsResult{}, err
+		return admin.ListDecisionsResult{}, err
 	}
 	if b.NextCursor == nil {
-		return onced.ListDecisionsResult{}, errors.New("the response is not a list of decisions")
+		return admin.ListDecisionsResult{}, errors.New("the response is not a list of decisions")
 	}
-	return onced.ListDecisionsResult{Decisions: decisionsOf(b.Decisions), NextCursor: *b.NextCursor}, nil
+	return admin.ListDecisionsResult{Decisions: decisionsOf(b.Decisions), NextCursor: *b.NextCursor}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json/v2"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // maxImportValues limits the JSON values in an import, each of which needs far more memory than its text. It is enough
@@ -35,8 +36,8 @@ func checkCounts(data []byte, isImport bool) error {
 			values++
 		}
 		if isImport && dec.StackDepth() >= 2 {
-			if kind, items := dec.StackIndex(2); kind == '[' && items > onced.MaxImportItems {
-				return invalid("the request has more than %d items; send them in several calls", onced.MaxImportItems)
+			if kind, items := dec.StackIndex(2); kind == '[' && items > admin.MaxImportItems {
+				return invalid("the request has more than %d items; send them in several calls", admin.MaxImportItems)
 			}
 		}
 	}

@@ -6,7 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // An element of two bytes, such as {}, can need hundreds of bytes of memory. Arrays are therefore checked while they
@@ -48,11 +49,11 @@ func upTo[T any](max int, elements string) *json.Unmarshalers {
 
 // plainLimits are the limits of the arrays in requests whose types define their JSON.
 var plainLimits = json.WithUnmarshalers(json.JoinUnmarshalers(
-	upTo[onced.RouteClaim](onced.MaxClaims, "routes"),
-	upTo[onced.RouteSetting](onced.MaxRouteSettings, "settings"),
-	upTo[string](onced.MaxRoutes, "digests"),
-	upTo[onced.ObservedCount](onced.MaxReportEntries, "entries in each report"),
-	upTo[onced.UnmatchedCount](onced.MaxReportEntries, "entries in each report"),
-	upTo[onced.Warning](onced.MaxReportEntries, "entries in each report"),
+	upTo[routelist.RouteClaim](routelist.MaxClaims, "routes"),
+	upTo[routelist.RouteSetting](routelist.MaxRouteSettings, "settings"),
+	upTo[string](routelist.MaxRoutes, "digests"),
+	upTo[reports.ObservedCount](reports.MaxReportEntries, "entries in each report"),
+	upTo[reports.UnmatchedCount](reports.MaxReportEntries, "entries in each report"),
+	upTo[reports.Warning](reports.MaxReportEntries, "entries in each report"),
 	json.UnmarshalFromFunc(rejectNull),
 ))

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 )
 
 // DecodeReport decodes the body of a report and checks its limits.
-func DecodeReport(data []byte) (r onced.Report, err error) {
+func DecodeReport(data []byte) (r reports.Report, err error) {
 	if err := DecodePlainRequest(data, &r); err != nil {
 		return r, err
 	}
@@ -21,8 +21,8 @@ func DecodeReport(data []byte) (r onced.Report, err error) {
 		if err := checkCount("route", o.Route, o.Count); err != nil {
 			return r, err
 		}
-		if announces := o.Count == 0 && o.Result == ""; !announces && !slices.Contains(onced.ObservedResults, o.Result) {
-			return r, invalid("the result %.40q is unknown; expected one of %v", o.Result, onced.ObservedResults)
+		if announces := o.Count == 0 && o.Result == ""; !announces && !slices.Contains(reports.ObservedResults, o.Result) {
+			return r, invalid("the result %.40q is unknown; expected one of %v", o.Result, reports.ObservedResults)
 		}
 	}
 	for _, u := range r.Unmatched {
@@ -39,10 +39,10 @@ func DecodeReport(data []byte) (r onced.Report, err error) {
 }
 
 func checkCount(field, name string, count uint64) error {
-	if name == "" || len(name) > onced.MaxReportNameBytes {
-		return invalid("the field %q is %d bytes long; expected 1 to %d", field, len(name), onced.MaxReportNameBytes)
+	if name == "" || len(name) > reports.MaxReportNameBytes {
+		return invalid("the field %q is %d bytes long; expected 1 to %d", field, len(name), reports.MaxReportNameBytes)
 	}
-	if count > onced.MaxReportCount {
+	if count > reports.MaxReportCount {
 		return invalid("the count of %.80q is %d; expected at most 2^53-1", name, count)
 	}
 	return nil

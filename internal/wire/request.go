@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -179,7 +181,7 @@ func EncodeResolve(r onced.ResolveRequest) []byte {
 		b.Outcome = "completed"
 	}
 	if r.Resume {
-		b.Outcome = onced.DecisionResumed
+		b.Outcome = admin.DecisionResumed
 	}
 	return encode(b)
 }
@@ -191,7 +193,7 @@ func DecodeResolve(data []byte, id onced.ID) (onced.ResolveRequest, error) {
 	if err := decodeRequest(data, &b); err != nil {
 		return onced.ResolveRequest{}, err
 	}
-	resume := b.Outcome == onced.DecisionResumed
+	resume := b.Outcome == admin.DecisionResumed
 	if resume {
 		b.Outcome = "released" // It has the same fields.
 	}
@@ -216,7 +218,7 @@ type resolveMarkerBody struct {
 }
 
 // EncodeResolveMarker returns the body of a call that resolves a marker.
-func EncodeResolveMarker(r onced.ResolveMarkerRequest) []byte {
+func EncodeResolveMarker(r redistable.ResolveMarkerRequest) []byte {
 	b := resolveMarkerBody{r.Scope, string(r.Key), token(r.Token), "released", r.Value, r.Reason}
 	if r.Value != nil {
 		b.Outcome = "completed"
@@ -225,16 +227,16 @@ func EncodeResolveMarker(r onced.ResolveMarkerRequest) []byte {
 }
 
 // DecodeResolveMarker decodes the body of a call that resolves a marker of the tenant.
-func DecodeResolveMarker(data []byte, tenant string) (onced.ResolveMarkerRequest, error) {
+func DecodeResolveMarker(data []byte, tenant string) (redistable.ResolveMarkerRequest, error) {
 	var b resolveMarkerBody
 	if err := decodeRequest(data, &b); err != nil {
-		return onced.ResolveMarkerRequest{}, err
+		return redistable.ResolveMarkerRequest{}, err
 	}
 	if err := checkResolve(b.Outcome, "value", b.Value != nil, b.Reason); err != nil {
-		return onced.ResolveMarkerRequest{}, err
+		return redistable.ResolveMarkerRequest{}, err
 	}
 	id := onced.ID{Tenant: tenant, Scope: b.Scope, Key: onced.Key(b.Key)}
-	r := onced.ResolveMarkerRequest{ID: id, Token: onced.Token(b.Token), Value: b.Value, Reason: b.Reason}
+	r := redistable.ResolveMarkerRequest{ID: id, Token: onced.Token(b.Token), Value: b.Value, Reason: b.Reason}
 	return r, r.Validate()
 }
 

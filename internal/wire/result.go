@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -72,7 +73,7 @@ func newRecord(r onced.Record) *recordBody {
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
 			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject), r.OrderStatus, 0}
 		if r.ExpiresAt != 0 && r.Tombstone > 0 {
-			b.Details.TombstoneUntil = min(r.ExpiresAt.Add(r.Tombstone), onced.MaxInstant)
+			b.Details.TombstoneUntil = min(r.ExpiresAt.Add(r.Tombstone), admin.MaxInstant)
 		}
 	}
 	return b

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 const at onced.Instant = 1_700_000_000_000 // 2023-11-14T22:13:20Z
@@ -19,13 +20,13 @@ var completed = onced.Record{ID: id, State: onced.StateCompleted, Fingerprint: "
 
 // TestDecisions verifies that clients receive all fields of a decision.
 func TestDecisions(t *testing.T) {
-	want := onced.ListDecisionsResult{NextCursor: "7", Decisions: []onced.Decision{{ID: onced.ID{Tenant: "t", Scope: "s", Key: "k"},
+	want := admin.ListDecisionsResult{NextCursor: "7", Decisions: []admin.Decision{{ID: onced.ID{Tenant: "t", Scope: "s", Key: "k"},
 		At: 1, Who: "w", Action: "released", Reason: "r", Route: "o", Request: "q", Attempt: 2}}}
 	got, err := DecodeDecisions(EncodeDecisions(want))
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
-	history := onced.KeyHistory{Replays: onced.Replays{Count: 1, LastAt: 2, Since: 3, Complete: true}, Decisions: want.Decisions}
+	history := admin.KeyHistory{Replays: admin.Replays{Count: 1, LastAt: 2, Since: 3, Complete: true}, Decisions: want.Decisions}
 	decoded, err := DecodeKeyHistory(EncodeKeyHistory(history, true))
 	if diff := cmp.Diff(history, decoded); err != nil || diff != "" {
 		t.Errorf("%v (-want +got):\n%s", err, diff)

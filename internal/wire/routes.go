@@ -1,6 +1,6 @@
 package wire
 
-import "github.com/onced/onced"
+import "github.com/onced/onced/internal/routelist"
 
 // RouteHeader contains the ReserveRequest.RouteDigest of a reserve. It is not part of the body, because the nodes of
 // earlier releases refuse fields that they do not know.
@@ -8,12 +8,12 @@ const RouteHeader = "Onced-Route"
 
 // Claims is the body of POST /v1/routes.
 type Claims struct {
-	Routes []onced.RouteClaim `json:"routes"`
+	Routes []routelist.RouteClaim `json:"routes"`
 }
 
 // Accepted is the response to POST /v1/routes/accept.
 type Accepted struct {
-	Routes []onced.Acceptance `json:"routes"`
+	Routes []routelist.Acceptance `json:"routes"`
 }
 
 // GapStart is the body of POST /v1/gap/start.

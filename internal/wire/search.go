@@ -1,6 +1,6 @@
 package wire
 
-import "github.com/onced/onced"
+import "github.com/onced/onced/internal/admin"
 
 // searchBody is the response to a search (spec §5.8).
 type searchBody struct {
@@ -9,16 +9,16 @@ type searchBody struct {
 }
 
 // EncodeSearch encodes the response to a search. As in a list, the records have no responses.
-func EncodeSearch(page onced.SearchResult) []byte {
+func EncodeSearch(page admin.SearchResult) []byte {
 	return encode(searchBody{newList(page.ListResult), page.HashedScope})
 }
 
 // DecodeSearch decodes the response to a search.
-func DecodeSearch(data []byte) (onced.SearchResult, error) {
+func DecodeSearch(data []byte) (admin.SearchResult, error) {
 	var b searchBody
 	if err := decodeResponse(data, &b); err != nil {
-		return onced.SearchResult{}, err
+		return admin.SearchResult{}, err
 	}
 	page, err := b.List.page()
-	return onced.SearchResult{ListResult: page, HashedScope: b.HashedScope}, err
+	return admin.SearchResult{ListResult: page, HashedScope: b.HashedScope}, err
 }

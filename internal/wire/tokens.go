@@ -1,6 +1,6 @@
 package wire
 
-import "github.com/onced/onced"
+import "github.com/onced/onced/internal/admin"
 
 // TokenCreate is the body of POST /v1/tokens.
 type TokenCreate struct {
@@ -16,7 +16,7 @@ type TokenCreate struct {
 type TokenCreated struct {
 	Token   string `json:"token"`
 	Warning string `json:"warning,omitempty"`
-	onced.APIToken
+	admin.APIToken
 }
 
 // TokenRevoke is the body of POST /v1/tokens/revoke.

@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -35,7 +37,7 @@ type itemBody struct {
 	Declined      bool                 `json:"declined,omitzero"`
 	Allowed       bool                 `json:"allowed,omitzero"`
 	OrderStatus   onced.OrderStatus    `json:"order_status,omitzero"`
-	Operation     *onced.ItemOperation `json:"operation,omitzero"`
+	Operation     *admin.ItemOperation `json:"operation,omitzero"`
 	Value         *string              `json:"value,omitzero"`
 	ValueBase64   []byte               `json:"value_base64,omitzero"`
 	Erased        bool                 `json:"erased,omitzero"`
@@ -62,7 +64,7 @@ func (t *expiryTime) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-func newItem(i onced.Item) itemBody {
+func newItem(i admin.Item) itemBody {
 	b := itemBody{
 		Tenant: i.Tenant, Scope: i.Scope, State: new(state(i.State)), Fingerprint: i.Fingerprint, Attempt: i.Attempt,
 		Route: i.Route, Request: i.Request,
@@ -86,7 +88,7 @@ func newItem(i onced.Item) itemBody {
 
 // newShortItem is like newItem, but also uses base64 if escapes would make a text longer, because the API limits the length
 // of an import.
-func newShortItem(i onced.Item) itemBody {
+func newShortItem(i admin.Item) itemBody {
 	b := newItem(i)
 	b.Response = newShortResponse(i.Response)
 	if b.Value != nil {
@@ -113,19 +115,19 @@ func textOf(text *string, bytes []byte) *string {
 	return text
 }
 
-func (b *itemBody) item() (onced.Item, error) {
+func (b *itemBody) item() (admin.Item, error) {
 	switch {
 	case (b.Key == nil) == (b.KeyBase64 == nil):
-		return onced.Item{}, invalid(`expected either "key" or "key_base64"`)
+		return admin.Item{}, invalid(`expected either "key" or "key_base64"`)
 	case b.Value != nil && b.ValueBase64 != nil:
-		return onced.Item{}, invalid(`expected only one of "value" and "value_base64"`)
+		return admin.Item{}, invalid(`expected only one of "value" and "value_base64"`)
 	case b.ValueErased && (b.Value != nil || b.ValueBase64 != nil):
-		return onced.Item{}, invalid(`expected either a value or "value_erased"`)
+		return admin.Item{}, invalid(`expected either a value or "value_erased"`)
 	case b.ValueErased:
 		b.Value = new("")
 	}
 	response, err := b.Response.response()
-	return onced.Item{
+	return admin.Item{
 		ID:    onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(*textOf(b.Key, b.KeyBase64))},
 		State: onced.State(*cmp.Or(b.State, new(state(onced.StateCompleted)))), Value: textOf(b.Value, b.ValueBase64),
 		CreatedAt: b.CreatedAt.Instant, CompletedAt: b.CompletedAt.Instant, ExpiresAt: b.ExpiresAt.Instant,
@@ -138,9 +140,9 @@ func (b *itemBody) item() (onced.Item, error) {
 }
 
 // EncodeItem returns an item as JSON in a single line.
-func EncodeItem(i onced.Item) []byte { return encode(newItem(i)) }
+func EncodeItem(i admin.Item) []byte { return encode(newItem(i)) }
 
-func newItems(items []onced.Item, convert func(onced.Item) itemBody) []itemBody {
+func newItems(items []admin.Item, convert func(admin.Item) itemBody) []itemBody {
 	bodies := make([]itemBody, len(items))
 	for i, item := range items {
 		bodies[i] = convert(item)
@@ -148,8 +150,8 @@ func newItems(items []onced.Item, convert func(onced.Item) itemBody) []itemBody 
 	return bodies
 }
 
-func itemsOf(bodies []itemBody) (items []onced.Item, err error) {
-	items = make([]onced.Item, len(bodies))
+func itemsOf(bodies []itemBody) (items []admin.Item, err error) {
+	items = make([]admin.Item, len(bodies))
 	for i := range bodies {
 		if items[i], err = bodies[i].item(); err != nil {
 			p := onced.AsProblem(err)
@@ -160,41 +162,41 @@ func itemsOf(bodies []itemBody) (items []onced.Item, err error) {
 }
 
 type importBody struct {
-	Items  []itemBody         `json:"items"`
-	Routes []onced.RouteState `json:"routes,omitempty"`
+	Items  []itemBody             `json:"items"`
+	Routes []routelist.RouteState `json:"routes,omitempty"`
 }
 
 // EncodeImport returns the body of an import. It has no MaxKeys.
-func EncodeImport(r onced.ImportRequest) []byte {
+func EncodeImport(r admin.ImportRequest) []byte {
 	return encode(importBody{newItems(r.Items, newShortItem), r.Routes})
 }
 
 // DecodeImport decodes the body of an import. It does not validate the request.
-func DecodeImport(data []byte) (onced.ImportRequest, error) {
+func DecodeImport(data []byte) (admin.ImportRequest, error) {
 	var b importBody
 	if err := decodeItems(data, &b); err != nil {
-		return onced.ImportRequest{}, err
+		return admin.ImportRequest{}, err
 	}
 	items, err := itemsOf(b.Items)
-	return onced.ImportRequest{Items: items, Routes: b.Routes}, err
+	return admin.ImportRequest{Items: items, Routes: b.Routes}, err
 }
 
 // lineBody is a line of a file. The last one of an export also has the routes, so that each line remains one key.
 type lineBody struct {
-	Item   itemBody           `json:",embed"`
-	Routes []onced.RouteState `json:"route_settings,omitempty"`
+	Item   itemBody               `json:",embed"`
+	Routes []routelist.RouteState `json:"route_settings,omitempty"`
 }
 
 // EncodeLine is like EncodeItem, but adds routes, if there are any.
-func EncodeLine(i onced.Item, routes []onced.RouteState) []byte {
+func EncodeLine(i admin.Item, routes []routelist.RouteState) []byte {
 	return encode(lineBody{newItem(i), routes})
 }
 
 // DecodeLine is the inverse of EncodeLine. It validates nothing.
-func DecodeLine(data []byte) (onced.Item, []onced.RouteState, error) {
+func DecodeLine(data []byte) (admin.Item, []routelist.RouteState, error) {
 	var b lineBody
 	if err := decodeItems(data, &b); err != nil {
-		return onced.Item{}, nil, err
+		return admin.Item{}, nil, err
 	}
 	item, err := b.Item.item()
 	return item, b.Routes, err
@@ -205,12 +207,12 @@ type importedBody struct {
 }
 
 var importOutcomes = []string{
-	onced.ImportAdded: "added", onced.ImportUpdated: "updated", onced.ImportPresent: "present",
-	onced.ImportExpired: "expired", onced.ImportConflict: "conflict", onced.ImportOverQuota: "quota_exceeded",
+	admin.ImportAdded: "added", admin.ImportUpdated: "updated", admin.ImportPresent: "present",
+	admin.ImportExpired: "expired", admin.ImportConflict: "conflict", admin.ImportOverQuota: "quota_exceeded",
 }
 
 // EncodeImported returns the response to an import.
-func EncodeImported(outcomes []onced.ImportOutcome) []byte {
+func EncodeImported(outcomes []admin.ImportOutcome) []byte {
 	var b importedBody
 	for _, outcome := range outcomes {
 		b.Outcomes = append(b.Outcomes, importOutcomes[outcome])
@@ -219,7 +221,7 @@ func EncodeImported(outcomes []onced.ImportOutcome) []byte {
 }
 
 // DecodeImported decodes the response to an import of n items.
-func DecodeImported(data []byte, n int) ([]onced.ImportOutcome, error) {
+func DecodeImported(data []byte, n int) ([]admin.ImportOutcome, error) {
 	var b importedBody
 	if err := decodeResponse(data, &b); err != nil {
 		return nil, err
@@ -227,34 +229,34 @@ func DecodeImported(data []byte, n int) ([]onced.ImportOutcome, error) {
 	if len(b.Outcomes) != n {
 		return nil, fmt.Errorf("the response has %d outcomes for %d items", len(b.Outcomes), n)
 	}
-	outcomes := make([]onced.ImportOutcome, n)
+	outcomes := make([]admin.ImportOutcome, n)
 	for i, name := range b.Outcomes {
 		index := slices.Index(importOutcomes, name)
 		if index <= 0 {
 			return nil, fmt.Errorf("the response has the unknown outcome %.40q", name)
 		}
-		outcomes[i] = onced.ImportOutcome(index)
+		outcomes[i] = admin.ImportOutcome(index)
 	}
 	return outcomes, nil
 }
 
 type exportBody struct {
-	Items      []itemBody         `json:"items"`
-	NextCursor string             `json:"next_cursor"`
-	Routes     []onced.RouteState `json:"routes,omitempty"`
+	Items      []itemBody             `json:"items"`
+	NextCursor string                 `json:"next_cursor"`
+	Routes     []routelist.RouteState `json:"routes,omitempty"`
 }
 
 // EncodeExport returns a page of an export.
-func EncodeExport(r onced.ExportResult) []byte {
+func EncodeExport(r admin.ExportResult) []byte {
 	return encode(exportBody{newItems(r.Items, newItem), r.NextCursor, r.Routes})
 }
 
 // DecodeExport decodes a page of an export.
-func DecodeExport(data []byte) (onced.ExportResult, error) {
+func DecodeExport(data []byte) (admin.ExportResult, error) {
 	var b exportBody
 	if err := decodeResponse(data, &b); err != nil {
-		return onced.ExportResult{}, err
+		return admin.ExportResult{}, err
 	}
 	items, err := itemsOf(b.Items)
-	return onced.ExportResult{Items: items, NextCursor: b.NextCursor, Routes: b.Routes}, err
+	return admin.ExportResult{Items: items, NextCursor: b.NextCursor, Routes: b.Routes}, err
 }

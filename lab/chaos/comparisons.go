@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/onced/onced/fsm/replicas"
 	"github.com/onced/onced/internal/harness"
-	"github.com/onced/onced/internal/replicas"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/cluster"
 )

@@ -7,6 +7,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 var _ fsm.Tx = (*app)(nil)
@@ -49,7 +51,7 @@ func (a *app) Due(now int64, _ int) (due []fsm.DueItem, _ error) {
 }
 
 // PutDecision implements fsm.Tx.
-func (a *app) PutDecision(fsm.DueItem, *onced.Decision) {}
+func (a *app) PutDecision(fsm.DueItem, *admin.Decision) {}
 
 // Counts implements fsm.View.
 func (a *app) Counts(string) (fsm.Counts, error) {
@@ -176,6 +178,6 @@ func (a *app) restore() {
 			remove(a.detached[:], i)
 		}
 	}
-	a.PutMeta(a.Meta().WithGap(onced.GapRestore))
+	a.PutMeta(a.Meta().WithGap(routelist.GapRestore))
 	a.apply(tick)
 }

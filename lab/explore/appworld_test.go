@@ -4,6 +4,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Service is a scenario in which a service uses a client. Its operation has either a lookup or steps.
@@ -165,7 +166,7 @@ type serviceModel struct {
 func newServiceModel(rules Service) model[appWorld] {
 	m := &serviceModel{rules: rules, pool: newPool(), ids: []onced.ID{key}, commands: map[message]*command.Command{}}
 	for i := range rules.Steps {
-		m.ids = append(m.ids, onced.ID{Tenant: key.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(key, "X"), recordNames[i+1])})
+		m.ids = append(m.ids, onced.ID{Tenant: key.Tenant, Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(key, "X"), recordNames[i+1])})
 	}
 	return m
 }

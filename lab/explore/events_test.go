@@ -4,6 +4,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // event is something that happens, including everything that immediately follows from it.
@@ -129,7 +130,7 @@ func (s *sim) possibleEvents(list []event) []event {
 	row, clock := s.current(), int64(s.clock())
 	add(s.state() == onced.StateUnknown && (s.ledger.charged || !s.serviceMayBeWorking()), 0, settles)
 	add(!s.fast, 0, elects)
-	add(s.rules.Gap == onced.GapRestore && !s.gap.opened && row != nil && !row.Settled(), 0, backsUp)
+	add(s.rules.Gap == routelist.GapRestore && !s.gap.opened && row != nil && !row.Settled(), 0, backsUp)
 	add(s.rules.Gap != "" && !s.gap.opened, 0, opensGap)
 	add(row != nil && row.Due() != 0 && row.Due() <= clock, 0, sweeps)
 	add(s.rules.LookUp && s.resolver.step == idle && s.state() == onced.StateUnknown, 0, readsUnknown)

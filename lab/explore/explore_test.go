@@ -1,8 +1,6 @@
 package explore
 
-import (
-	"github.com/onced/onced"
-)
+import "github.com/onced/onced/internal/routelist"
 
 // scenarios are the policies for an unknown outcome, with the defaults of a route. Only the
 // retention is short, so that late calls can meet the next use of the key. With a short lease, a
@@ -12,12 +10,12 @@ var scenarios = []Scenario{
 	{Name: "lookup", LookUp: true, Lease: 30_000, Retention: 2000, Timeout: 30_000, After: 30_000, Deadline: 10_000, Requests: 3},
 	{Name: "retry", Retry: true, Lease: 30_000, Retention: 2000, Timeout: 30_000, After: 30_000, Deadline: 10_000, Requests: 3},
 	{Name: "short lease", LookUp: true, Lease: 2000, Retention: 2000, Timeout: 1000, After: 1000, Deadline: 6000, Requests: 2},
-	withGap("restore", onced.GapRestore, 3, false),
-	withGap("shared lookup", onced.GapRestore, 2, true),
-	withGap("change", onced.GapChange, 2, false),
+	withGap("restore", routelist.GapRestore, 3, false),
+	withGap("shared lookup", routelist.GapRestore, 2, true),
+	withGap("change", routelist.GapChange, 2, false),
 }
 
-func withGap(name string, cause onced.GapCause, requests uint8, shared bool) Scenario {
+func withGap(name string, cause routelist.GapCause, requests uint8, shared bool) Scenario {
 	return Scenario{
 		Name: name, LookUp: true, Gap: cause, Shared: shared,
 		Lease: 2000, Retention: 3_600_000, Timeout: 10_000, After: 1000, Deadline: 6000, Requests: requests,

@@ -1,10 +1,10 @@
 package explore
 
 import (
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // gap is what a world knows about its gap. It is the zero value in a scenario without one.
@@ -26,17 +26,17 @@ var tick = &command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}}
 func (r *Scenario) timeout(route uint8) int32 { return r.Timeout >> route }
 
 // claim returns the claim for route 0 or 1. They differ in their scope.
-func (r *Scenario) claim(route uint8) onced.RouteClaim {
-	return onced.RouteClaim{Purpose: onced.ClaimUse, Route: onced.Route{
+func (r *Scenario) claim(route uint8) routelist.RouteClaim {
+	return routelist.RouteClaim{Purpose: routelist.ClaimUse, Route: routelist.Route{
 		Service: "payments", Name: "POST /charge", Match: "POST /charge", Lookup: true,
-		Settings:    []onced.RouteSetting{{Name: "scope", Value: [...]string{"account", "route"}[route]}},
+		Settings:    []routelist.RouteSetting{{Name: "scope", Value: [...]string{"account", "route"}[route]}},
 		RetentionMs: int64(r.Retention), LeaseMs: int64(r.Lease), TimeoutMs: int64(r.timeout(route)), ProbeAfterMs: int64(r.After),
 	}}
 }
 
 // claimRoute has a gateway claim a route. Other keys of the route are live.
 func (s *sim) claimRoute(route uint8) {
-	change := fsm.ClaimChange([]onced.RouteClaim{s.rules.claim(route)})
+	change := fsm.ClaimChange([]routelist.RouteClaim{s.rules.claim(route)})
 	change.Claims[0].HasOlderKeys = true
 	s.apply(fsm.RoutesCommand(change))
 }
@@ -44,10 +44,10 @@ func (s *sim) claimRoute(route uint8) {
 // openGap restores the backup, or accepts a change that moves the key to another scope. Gateways continue.
 func (s *sim) openGap() {
 	s.gap.opened = true
-	if s.rules.Gap == onced.GapRestore {
+	if s.rules.Gap == routelist.GapRestore {
 		s.row, s.gap.otherRow, s.gap.foreign = s.gap.otherRow, 0, s.rules.Shared && s.gap.otherRow == 0
 		s.cancels, s.crashed = [maxDetached]canceledOwner{}, true // The backup can have a reservation whose holder is gone.
-		s.PutMeta(s.Meta().WithGap(onced.GapRestore))
+		s.PutMeta(s.Meta().WithGap(routelist.GapRestore))
 		s.apply(tick)
 		return
 	}

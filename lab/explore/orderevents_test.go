@@ -6,6 +6,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // attempts returns the active attempts.
@@ -110,7 +111,7 @@ func (s *shop) applyEvent(e event) {
 		s.checkTable()
 	case opensGap:
 		s.pass() // The gap begins after everything in the backup.
-		s.PutMeta(s.Meta().WithGap(onced.GapRestore))
+		s.PutMeta(s.Meta().WithGap(routelist.GapRestore))
 		s.apply(tick)
 		s.doubt = true
 	case reconnects:

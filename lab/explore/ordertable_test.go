@@ -6,6 +6,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 var _ fsm.Tx = (*shop)(nil)
@@ -58,7 +59,7 @@ func (s *shop) Due(now int64, _ int) (due []fsm.DueItem, _ error) {
 }
 
 // PutDecision implements fsm.Tx.
-func (s *shop) PutDecision(fsm.DueItem, *onced.Decision) {}
+func (s *shop) PutDecision(fsm.DueItem, *admin.Decision) {}
 
 // Counts implements fsm.View.
 func (s *shop) Counts(string) (fsm.Counts, error) { return fsm.Counts{}, nil }

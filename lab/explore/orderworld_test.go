@@ -7,6 +7,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Order is a scenario in which several keys pay for one order, which has a guard.
@@ -116,7 +117,7 @@ func newOrderModel(rules Order) model[orderWorld] {
 		id := onced.ID{Tenant: key.Tenant, Key: onced.Key(name(k))}
 		m.ids = append(m.ids, id)
 		for _, step := range recordNames[1:parts] {
-			m.ids = append(m.ids, onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(id, "X"), step)})
+			m.ids = append(m.ids, onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: stored.StepKey(stored.StepSeed(id, "X"), step)})
 		}
 	}
 	m.ids = append(m.ids, fsm.GuardIDs(key.Tenant, m.subject)...)

@@ -6,6 +6,9 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/stored"
 )
 
 const paidTwice = "The provider is asked to charge an order that is paid, or may still be."
@@ -193,7 +196,7 @@ func (t *till) respond(r *paysRequest, status int) bool {
 
 func (t *till) restore() bool {
 	t.paysTable, t.backup = t.backup, paysTable{}
-	t.PutMeta(t.Meta().WithGap(onced.GapRestore))
+	t.PutMeta(t.Meta().WithGap(routelist.GapRestore))
 	t.apply(tick)
 	return true
 }
@@ -234,9 +237,9 @@ func newPaysModel(rules Pays) model[paysWorld] {
 	t.ids = append(t.ids, fsm.GuardIDs("", s)[0], fsm.OrderID(s))
 	if rules.Named {
 		t.events = resumeEvents
-		seed := onced.StepSeed(t.ids[0], t.callRequest(&paysRequest{}).Fingerprint)
+		seed := stored.StepSeed(t.ids[0], t.callRequest(&paysRequest{}).Fingerprint)
 		for _, step := range resumeSteps {
-			t.ids = append(t.ids, onced.ID{Tenant: name(0), Scope: onced.StepScope, Key: onced.StepKey(seed, step)})
+			t.ids = append(t.ids, onced.ID{Tenant: name(0), Scope: onced.StepScope, Key: stored.StepKey(seed, step)})
 		}
 	}
 	return t
@@ -311,6 +314,6 @@ func (t *till) PutMeta(m fsm.Meta) {
 func (*till) CanceledUntil(onced.ID, string) (int64, error) { return 0, nil }
 func (*till) PutCancel(onced.ID, string, int64, int64)      {}
 func (*till) Due(int64, int) ([]fsm.DueItem, error)         { return nil, nil }
-func (*till) PutDecision(fsm.DueItem, *onced.Decision)      {}
+func (*till) PutDecision(fsm.DueItem, *admin.Decision)      {}
 func (*till) Counts(string) (fsm.Counts, error)             { return fsm.Counts{}, nil }
 func (*till) PutCounts(string, fsm.Counts)                  {}

@@ -6,6 +6,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 )
 
 var key = onced.ID{Tenant: "t", Key: "k"}
@@ -128,7 +129,7 @@ func (noValues) PutValue(onced.ID, *fsm.Value, *fsm.Value) { panic("the world ha
 func (noValues) PutSession(string, *fsm.Session, int) { panic("the world has no values") }
 
 // PutDecision implements fsm.Tx. No command reads a decision.
-func (s *sim) PutDecision(fsm.DueItem, *onced.Decision) {}
+func (s *sim) PutDecision(fsm.DueItem, *admin.Decision) {}
 
 // Counts implements fsm.View.
 func (s *sim) Counts(string) (fsm.Counts, error) { return fsm.Counts{}, nil }

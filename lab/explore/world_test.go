@@ -1,8 +1,8 @@
 package explore
 
 import (
-	"github.com/onced/onced"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // Scenario contains the configuration of the route and the faults that may happen. All times are in
@@ -21,7 +21,7 @@ type Scenario struct {
 	Faults    Faults
 
 	// Gap is GapRestore or GapChange if that can happen once, at any moment. Time then stops before any retention ends.
-	Gap    onced.GapCause
+	Gap    routelist.GapCause
 	Shared bool // lookups do not tell accounts apart
 }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 )
 
 // minRestoreRate is the speed at which the slowest member restores a copy, in bytes per second. Older releases write the
@@ -74,7 +74,7 @@ func (t *Tracker) begin(to raft.Server, index uint64, c *transfer) error {
 	return nil
 }
 
-func lacksSpace(info onced.MemberInfo, size int64) bool {
+func lacksSpace(info admin.MemberInfo, size int64) bool {
 	return info.DiskMinBytes > 0 && info.DiskFreeBytes < info.DiskMinBytes+uint64(size)
 }
 

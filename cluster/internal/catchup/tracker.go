@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -33,7 +34,7 @@ type Config struct {
 	// Term returns Raft's current term, or 0 while Raft is starting.
 	Term func() uint64
 	// Describe asks a member about itself. It returns the zero value if the member does not respond.
-	Describe func(raft.Server) onced.MemberInfo
+	Describe func(raft.Server) admin.MemberInfo
 	// Stuck reports whether the cluster commits nothing. It may need the member for a majority, so no pause applies.
 	Stuck func() bool
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/store"
 )
@@ -32,7 +32,7 @@ func configWithLog(t *testing.T, sizes ...int) (Config, []*raft.Log) {
 	}
 	return Config{
 		Name: "n1", Dir: dir, Log: slog.New(slog.DiscardHandler), Term: func() uint64 { return 1 },
-		Describe: func(raft.Server) onced.MemberInfo { return onced.MemberInfo{} }, Stuck: func() bool { return false },
+		Describe: func(raft.Server) admin.MemberInfo { return admin.MemberInfo{} }, Stuck: func() bool { return false },
 	}, entries
 }
 

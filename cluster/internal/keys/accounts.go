@@ -18,7 +18,7 @@ import (
 func (k *Calls) tenantsOf(account string) (map[string]bool, error) {
 	tenants := map[string]bool{onced.TenantOf(account): true}
 	for subject, claim := range k.issuerSubjects() {
-		q := store.ListQuery{Tenant: stored.IssuerTenant, Scope: new(onced.InternalScope), Prefix: subject + "/"}
+		q := store.ListQuery{Tenant: stored.IssuerTenant, Scope: new(stored.InternalScope), Prefix: subject + "/"}
 		err := k.table.ListAll(q, func(note store.ListRow) error {
 			if note.Row.Phase != fsm.PhaseCompleted {
 				return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
 
@@ -173,7 +174,7 @@ func (e *erasure) records(after onced.ID) (onced.ID, error) {
 
 // record erases a row, which can be nil, and its steps.
 func (e *erasure) record(id onced.ID, row *fsm.Row) error {
-	if id.Scope == onced.InternalScope {
+	if id.Scope == stored.InternalScope {
 		e.internalRecord(id, row)
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
@@ -13,8 +14,8 @@ import (
 // This file erases the copies of content that the table has outside of records and values.
 
 // eraseCopies follows an import, which can have erased restored records and values. It is safe to repeat.
-func (k *Calls) eraseCopies(ctx context.Context, items []onced.Item) error {
-	items = slices.DeleteFunc(slices.Clone(items), func(i onced.Item) bool { return !i.Erased })
+func (k *Calls) eraseCopies(ctx context.Context, items []admin.Item) error {
+	items = slices.DeleteFunc(slices.Clone(items), func(i admin.Item) bool { return !i.Erased })
 	if len(items) == 0 {
 		return nil
 	}
@@ -34,7 +35,7 @@ func (k *Calls) eraseCopies(ctx context.Context, items []onced.Item) error {
 	return e.err
 }
 
-func (e *erasure) copiesOfItems(items []onced.Item) (err error) {
+func (e *erasure) copiesOfItems(items []admin.Item) (err error) {
 	for _, item := range items {
 		if item.Value != nil {
 			e.Scope = onced.MarkerScope // for sessions
@@ -77,7 +78,7 @@ func (e *erasure) copiesOf(ids []onced.ID) error {
 		queries = append(queries, store.ListQuery{Prefix: prefix})
 	}
 	for _, q := range queries {
-		q.Tenant, q.Scope = ids[0].Tenant, new(onced.InternalScope)
+		q.Tenant, q.Scope = ids[0].Tenant, new(stored.InternalScope)
 		if err := e.k.table.ListAll(q, func(r store.ListRow) error { e.internalRecord(r.ID, r.Row); return nil }); err != nil {
 			return err
 		}
@@ -104,8 +105,8 @@ func (e *erasure) decisions(after onced.ID) (onced.ID, error) {
 
 func (e *erasure) decisionPage(q store.ListQuery) (onced.ID, error) {
 	var numbers []uint64
-	var found []*onced.Decision
-	next, err := e.k.table.ScanDecisions(q, func(number uint64, d *onced.Decision) {
+	var found []*admin.Decision
+	next, err := e.k.table.ScanDecisions(q, func(number uint64, d *admin.Decision) {
 		if d.Request != "" {
 			numbers, found = append(numbers, number), append(found, d)
 		}
@@ -128,7 +129,7 @@ func (e *erasure) notes(after onced.ID) (_ onced.ID, err error) {
 	if e.DryRun {
 		return onced.ID{}, nil
 	}
-	page, err := e.k.table.List(store.ListQuery{Tenant: stored.NotificationTenant, Scope: new(onced.InternalScope), After: after, Limit: erasePage})
+	page, err := e.k.table.List(store.ListQuery{Tenant: stored.NotificationTenant, Scope: new(stored.InternalScope), After: after, Limit: erasePage})
 	for _, r := range page.Rows {
 		if err == nil && r.Row.Phase == fsm.PhaseCompleted {
 			err = e.note(r.ID, r.Row)

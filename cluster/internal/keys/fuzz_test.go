@@ -16,6 +16,8 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/lab/seeds"
 	"github.com/onced/onced/store"
 )
@@ -115,8 +117,8 @@ func (n *directNode) apply(data []byte) (_ fsm.Result, err error) {
 // openGap does to the table what a recovery does.
 func (n *directNode) openGap() {
 	tx := n.table.Begin()
-	tx.PutMeta(tx.Meta().WithGap(onced.GapRecover))
-	n.model.PutMeta(n.model.Meta().WithGap(onced.GapRecover))
+	tx.PutMeta(tx.Meta().WithGap(routelist.GapRecover))
+	n.model.PutMeta(n.model.Meta().WithGap(routelist.GapRecover))
 	n.Fail(tx.Commit(n.table.Applied()+1, 1))
 }
 
@@ -139,4 +141,4 @@ func (*directNode) CheckIntake() error                           { return nil }
 func (*directNode) IsReturning(context.Context) bool             { return false }
 func (*directNode) CallReplays(context.Context, []byte) [][]byte { return nil }
 func (*directNode) Role() string                                 { return "leader" }
-func (*directNode) Status(context.Context) onced.ClusterStatus   { return onced.ClusterStatus{} }
+func (*directNode) Status(context.Context) admin.ClusterStatus   { return admin.ClusterStatus{} }

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/stored"
 )
@@ -34,7 +35,7 @@ type caller struct {
 
 	ids      []onced.ID
 	reserves map[onced.ID]onced.ReserveRequest // the last one of each key
-	exported onced.ExportResult
+	exported admin.ExportResult
 	history  []string
 }
 
@@ -80,7 +81,7 @@ func (c *caller) scope() string {
 	if c.rarely() {
 		return pick(c, fsm.GuardScope, fsm.OrderScope, onced.MarkerScope+"0", "0", "keyless", "key:function", "\x00")
 	}
-	return pick(c, "", "", onced.InternalScope, onced.StepScope)
+	return pick(c, "", "", stored.InternalScope, onced.StepScope)
 }
 
 // id can return that of any row, including those of steps, guards, and orders.
@@ -104,7 +105,7 @@ func (c *caller) duration() time.Duration {
 
 func (c *caller) instant() onced.Instant {
 	now := onced.Instant(c.node.now)
-	return pick(c, 0, 0, now, now-1000, now+1000, now+100_000, 1, onced.MaxInstant)
+	return pick(c, 0, 0, now, now-1000, now+1000, now+100_000, 1, admin.MaxInstant)
 }
 
 // response can return nil.

@@ -7,6 +7,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
 )
@@ -20,9 +23,9 @@ func (c *caller) subject() *onced.Subject {
 	}
 }
 
-func (c *caller) route() onced.Route {
-	settings := []onced.RouteSetting{{Name: "account", Value: pick(c, "x", "y")}, {Name: onced.SettingOncePer, Value: "order"}}
-	return onced.Route{
+func (c *caller) route() routelist.Route {
+	settings := []routelist.RouteSetting{{Name: "account", Value: pick(c, "x", "y")}, {Name: routelist.SettingOncePer, Value: "order"}}
+	return routelist.Route{
 		Service: "shop", Name: "POST /pay", Match: "POST /pay", Lookup: true, RetentionMs: 60_000, LeaseMs: 1000, TimeoutMs: 1000,
 		Settings: settings[:pick(c, 1, 2)],
 	}
@@ -125,7 +128,7 @@ func (c *caller) step(operation onced.ID) {
 		return
 	}
 	name := pick(c, "charge", "ship")
-	key := onced.StepKey(onced.StepSeed(operation, string(row.Fingerprint)), name)
+	key := stored.StepKey(stored.StepSeed(operation, string(row.Fingerprint)), name)
 	if c.rarely() {
 		key = c.id().Key
 	}
@@ -200,7 +203,7 @@ func (c *caller) settle(id onced.ID) {
 	case "read":
 		c.send("GET", keyPath(id, pick(c, "", "/history")), id.Tenant, nil)
 	case "discard":
-		if id.Scope == onced.InternalScope {
+		if id.Scope == stored.InternalScope {
 			_ = c.calls.Discard(c.t.Context(), id, c.token(id))
 		}
 	}
@@ -208,10 +211,10 @@ func (c *caller) settle(id onced.ID) {
 
 // transfer exports the table, or imports an earlier export, one of its items under another ID, or a new item.
 func (c *caller) transfer(id onced.ID) {
-	var r onced.ImportRequest
+	var r admin.ImportRequest
 	switch pick(c, "export", "all", "moved", "new", "new", "notification") {
 	case "export":
-		c.exported = onced.ExportResult{}
+		c.exported = admin.ExportResult{}
 		for more := true; more; more = c.exported.NextCursor != "" {
 			page, err := c.calls.Export(c.t.Context(), c.exported.NextCursor)
 			c.node.Fail(err)
@@ -221,24 +224,24 @@ func (c *caller) transfer(id onced.ID) {
 		return
 	case "all":
 		route := c.route()
-		state := onced.RouteState{Route: route, ID: route.Digest(), Status: onced.RouteActive, LiveUntil: c.instant()}
-		r.Items, r.Routes = c.exported.Items, pick(c, c.exported.Routes, []onced.RouteState{state, state})
+		state := routelist.RouteState{Route: route, ID: route.Digest(), Status: routelist.RouteActive, LiveUntil: c.instant()}
+		r.Items, r.Routes = c.exported.Items, pick(c, c.exported.Routes, []routelist.RouteState{state, state})
 	case "notification":
 		body := fmt.Appendf(nil, `{"tenant":%q,"scope":%q,"key":%q,"request":"POST /pay"}`, id.Tenant, id.Scope, id.Key)
-		note := onced.ID{Tenant: stored.NotificationTenant, Scope: onced.InternalScope, Key: id.Key}
-		r.Items = []onced.Item{{ID: note, State: onced.StateCompleted, Response: &onced.Response{Status: 200, Body: body}}}
+		note := onced.ID{Tenant: stored.NotificationTenant, Scope: stored.InternalScope, Key: id.Key}
+		r.Items = []admin.Item{{ID: note, State: onced.StateCompleted, Response: &onced.Response{Status: 200, Body: body}}}
 	case "moved":
-		item := pick(c, append([]onced.Item{c.item(id)}, c.exported.Items...)...)
+		item := pick(c, append([]admin.Item{c.item(id)}, c.exported.Items...)...)
 		item.ID = id
-		r.Items = []onced.Item{item}
+		r.Items = []admin.Item{item}
 	case "new":
-		r.Items = []onced.Item{c.item(id)}
+		r.Items = []admin.Item{c.item(id)}
 	}
 	c.send("POST", "/v1/import", id.Tenant, wire.EncodeImport(r))
 }
 
-func (c *caller) item(id onced.ID) onced.Item {
-	item := onced.Item{
+func (c *caller) item(id onced.ID) admin.Item {
+	item := admin.Item{
 		ID: id, State: pick(c, onced.StateUnknown, onced.StateUnknown, onced.StateExpired), Erased: c.rarely(),
 		CreatedAt: c.instant(), ExpiresAt: c.instant(), Retention: pick(c, 0, time.Millisecond, time.Minute, math.MaxInt64),
 	}
@@ -259,7 +262,7 @@ func (c *caller) item(id onced.ID) onced.Item {
 	if c.rarely() {
 		steps := []string{"charge"}
 		item.Fingerprint = new("")
-		item.Operation = &onced.ItemOperation{Steps: steps, Skipped: pick(c, nil, steps), Required: pick(c, nil, steps)}
+		item.Operation = &admin.ItemOperation{Steps: steps, Skipped: pick(c, nil, steps), Required: pick(c, nil, steps)}
 	}
 	return item
 }
@@ -269,20 +272,20 @@ func (c *caller) writeValue(id onced.ID) {
 	if pick(c, false, false, true) {
 		markers, _ := c.calls.ListMarkers(c.t.Context(), onced.ListRequest{AllTenants: true})
 		for _, m := range markers.Records {
-			r := onced.ResolveMarkerRequest{ID: m.ID, Token: m.Token, Value: pick(c, nil, new("v")), Reason: "r"}
+			r := redistable.ResolveMarkerRequest{ID: m.ID, Token: m.Token, Value: pick(c, nil, new("v")), Reason: "r"}
 			c.send("POST", "/v1/redis/markers", m.Tenant, wire.EncodeResolveMarker(r))
 		}
 		return
 	}
-	w := onced.ValueWrite{
+	w := redistable.ValueWrite{
 		Key: pick(c, "a", "a", "", "\x00\xff"), Data: make([]byte, pick(c, 0, 1, 1100)), EqualKey: "a", ReturnOld: c.rarely(),
-		Action: pick(c, onced.SetValue, onced.SetValue, onced.SetExpiry, onced.DeleteValue), LeaseMs: pick[int64](c, 0, 1000),
-		If: pick(c, 0, 0, onced.IfAbsent, onced.IfPresent, onced.IfEqual, onced.IfEqualOrAbsent, onced.IfLater, onced.IfEarlier),
-		Expiry: pick(c, onced.ExpiryTime{Keep: true}, onced.ExpiryTime{At: c.instant()},
-			onced.ExpiryTime{AfterMs: pick[int64](c, -1, 1000, 100_000, math.MaxInt64), Extend: c.often()}),
+		Action: pick(c, redistable.SetValue, redistable.SetValue, redistable.SetExpiry, redistable.DeleteValue), LeaseMs: pick[int64](c, 0, 1000),
+		If: pick(c, 0, 0, redistable.IfAbsent, redistable.IfPresent, redistable.IfEqual, redistable.IfEqualOrAbsent, redistable.IfLater, redistable.IfEarlier),
+		Expiry: pick(c, redistable.ExpiryTime{Keep: true}, redistable.ExpiryTime{At: c.instant()},
+			redistable.ExpiryTime{AfterMs: pick[int64](c, -1, 1000, 100_000, math.MaxInt64), Extend: c.often()}),
 	}
 	c.history = append(c.history, fmt.Sprintf("%s writes %.900s", id.Tenant, fmt.Sprintf("%+v", w)))
-	_, _ = c.calls.WriteValues(c.t.Context(), onced.WriteValuesRequest{Tenant: id.Tenant, Scope: "0", Writes: []onced.ValueWrite{w}})
+	_, _ = c.calls.WriteValues(c.t.Context(), redistable.WriteValuesRequest{Tenant: id.Tenant, Scope: "0", Writes: []redistable.ValueWrite{w}})
 }
 
 // administer changes the routes, the gaps, or the feature level.
@@ -290,8 +293,8 @@ func (c *caller) administer(id onced.ID) {
 	route := c.route()
 	switch action := pick(c, "routes", "routes", "routes/accept", "gap/start", "gap/end", "end all", "recover", "upgrade"); action {
 	case "routes":
-		claim := onced.RouteClaim{Route: route, Purpose: pick(c, onced.ClaimUse, onced.ClaimStart, onced.ClaimReload, onced.ClaimWait, onced.ClaimWithdraw)}
-		c.send("POST", "/v1/routes", id.Tenant, wire.EncodePlain(wire.Claims{Routes: []onced.RouteClaim{claim}}))
+		claim := routelist.RouteClaim{Route: route, Purpose: pick(c, routelist.ClaimUse, routelist.ClaimStart, routelist.ClaimReload, routelist.ClaimWait, routelist.ClaimWithdraw)}
+		c.send("POST", "/v1/routes", id.Tenant, wire.EncodePlain(wire.Claims{Routes: []routelist.RouteClaim{claim}}))
 	case "end all":
 		c.send("POST", "/v1/gap/end", id.Tenant, []byte(`{"all":true}`))
 	case "recover":

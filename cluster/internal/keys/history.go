@@ -7,42 +7,43 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
-var _ onced.History = (*Calls)(nil)
+var _ admin.History = (*Calls)(nil)
 
-// KeyHistory implements onced.History.
-func (k *Calls) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, error) {
+// KeyHistory implements admin.History.
+func (k *Calls) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, error) {
 	page, err := k.decisions(ctx, store.DecisionQuery{ID: &id, Limit: onced.DefaultListLimit})
 	if err != nil {
-		return onced.KeyHistory{}, err
+		return admin.KeyHistory{}, err
 	}
 	history, err := fsm.HistoryOf(id, k.table.Meta(), k.table.Row)
 	if err != nil {
-		return onced.KeyHistory{}, Unavailable(err)
+		return admin.KeyHistory{}, Unavailable(err)
 	}
 	history.Replays, history.Decisions = k.countReplays(ctx, id), page.Decisions
 	return history, nil
 }
 
-// ListDecisions implements onced.History.
-func (k *Calls) ListDecisions(ctx context.Context, r onced.ListDecisionsRequest) (onced.ListDecisionsResult, error) {
+// ListDecisions implements admin.History.
+func (k *Calls) ListDecisions(ctx context.Context, r admin.ListDecisionsRequest) (admin.ListDecisionsResult, error) {
 	limit, err := checkPage(r.Tenant, r.AllTenants, r.Limit)
 	if err != nil {
-		return onced.ListDecisionsResult{}, err
+		return admin.ListDecisionsResult{}, err
 	}
 	query := store.DecisionQuery{Tenant: r.Tenant, Limit: limit}
 	if r.Cursor != "" {
 		if query.Before, err = strconv.ParseUint(r.Cursor, 10, 64); err != nil || query.Before == 0 {
-			return onced.ListDecisionsResult{}, invalidCursor(r.Cursor)
+			return admin.ListDecisionsResult{}, invalidCursor(r.Cursor)
 		}
 	}
 	page, err := k.decisions(ctx, query)
 	if err != nil {
-		return onced.ListDecisionsResult{}, err
+		return admin.ListDecisionsResult{}, err
 	}
-	result := onced.ListDecisionsResult{Decisions: page.Decisions}
+	result := admin.ListDecisionsResult{Decisions: page.Decisions}
 	if page.Next != 0 {
 		result.NextCursor = strconv.FormatUint(page.Next, 10)
 	}

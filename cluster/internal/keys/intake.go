@@ -3,11 +3,11 @@ package keys
 import (
 	"context"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // This file turns new keys away (spec §3.8). It judges by this node's table, which can lag. Then a key is refused whose
@@ -37,12 +37,12 @@ func (k *Calls) admit(
 }
 
 // newLocks returns the keys without a value that the writes would lock. It leaves an unreadable table to the writes.
-func (k *Calls) newLocks(r onced.WriteValuesRequest) (keys []string) {
+func (k *Calls) newLocks(r redistable.WriteValuesRequest) (keys []string) {
 	for _, w := range r.Writes {
 		if !intake.Locks(w) {
 			continue
 		}
-		read, err := k.table.ReadValues(onced.ReadValuesRequest{Tenant: r.Tenant, Scope: r.Scope, Keys: []string{w.Key}, NoData: true})
+		read, err := k.table.ReadValues(redistable.ReadValuesRequest{Tenant: r.Tenant, Scope: r.Scope, Keys: []string{w.Key}, NoData: true})
 		if err == nil && read.Values[0] == nil {
 			keys = append(keys, w.Key)
 		}

@@ -9,12 +9,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/store"
 )
 
-var _ onced.Markers = (*Calls)(nil)
+var _ redistable.Markers = (*Calls)(nil)
 
-// ListMarkers implements onced.Markers.
+// ListMarkers implements redistable.Markers.
 func (k *Calls) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
 	if r.Scope != nil {
 		database, err := markerDatabase(*r.Scope)
@@ -32,8 +33,8 @@ func (k *Calls) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.Lis
 	return result, err
 }
 
-// ResolveMarker implements onced.Markers.
-func (k *Calls) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) error {
+// ResolveMarker implements redistable.Markers.
+func (k *Calls) ResolveMarker(ctx context.Context, r redistable.ResolveMarkerRequest) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
@@ -41,11 +42,11 @@ func (k *Calls) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest)
 	if err != nil {
 		return err
 	}
-	write := onced.ValueWrite{
-		Key: unescapeKey(string(r.Key)), Action: onced.DeleteValue, If: onced.IfMarker | onced.IfWrittenAt, WrittenAt: onced.Instant(r.Token),
+	write := redistable.ValueWrite{
+		Key: unescapeKey(string(r.Key)), Action: redistable.DeleteValue, If: redistable.IfMarker | redistable.IfWrittenAt, WrittenAt: onced.Instant(r.Token),
 	}
 	if r.Value != nil {
-		current, err := k.ReadValues(ctx, onced.ReadValuesRequest{Tenant: r.Tenant, Scope: database, Keys: []string{write.Key}})
+		current, err := k.ReadValues(ctx, redistable.ReadValuesRequest{Tenant: r.Tenant, Scope: database, Keys: []string{write.Key}})
 		if err != nil {
 			return err
 		}
@@ -54,14 +55,14 @@ func (k *Calls) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest)
 				return onced.Problemf(onced.CodeInvalidRequest, "%s", err)
 			}
 		}
-		write.Action, write.Data, write.Expiry.Keep = onced.SetValue, []byte(*r.Value), true
+		write.Action, write.Data, write.Expiry.Keep = redistable.SetValue, []byte(*r.Value), true
 		// Applications often let a marker expire much earlier than a result.
 		if v := current.Values[0]; v != nil && v.ExpiresAt != 0 && v.ExpiresAt < current.Now.Add(onced.DefaultRetention) {
-			write.Expiry = onced.ExpiryTime{AfterMs: onced.DefaultRetention.Milliseconds()}
+			write.Expiry = redistable.ExpiryTime{AfterMs: onced.DefaultRetention.Milliseconds()}
 		}
 	}
 	id := MarkerID(onced.ID{Tenant: r.Tenant, Scope: database, Key: onced.Key(write.Key)}) // The operator may have escaped more bytes.
-	results, err := k.writeValues(ctx, onced.WriteValuesRequest{Tenant: r.Tenant, Scope: database, Writes: []onced.ValueWrite{write}},
+	results, err := k.writeValues(ctx, redistable.WriteValuesRequest{Tenant: r.Tenant, Scope: database, Writes: []redistable.ValueWrite{write}},
 		fsm.ResolveDecision(id, r.Value != nil, r.Who, r.Reason))
 	switch {
 	case onced.CodeOf(err) == onced.CodeOutcomeUnknown: // This code is about operations, not about calls.

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -38,7 +40,7 @@ func (k *Calls) noteGranted(r onced.ReserveRequest) {
 	l := k.table.Meta().RouteList()
 	for i := range l.Routes {
 		s := &l.Routes[i]
-		guards := s.Status == onced.RouteActive && s.IsGuarded() && (l.Running(s) || s.GuardedUntil > l.Now)
+		guards := s.Status == routelist.RouteActive && s.IsGuarded() && (l.Running(s) || s.GuardedUntil > l.Now)
 		if guards && (s.Match == r.Route || routeHas(s.Name, method, u.EscapedPath())) {
 			k.oldGateways.report(s.Title())
 			return
@@ -62,9 +64,9 @@ func (o *oldGateways) report(route string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.end == nil {
-		o.end = time.AfterFunc(oldGatewayMemory, func() { o.findings.Set(onced.FindingOldGateway, "") })
+		o.end = time.AfterFunc(oldGatewayMemory, func() { o.findings.Set(admin.FindingOldGateway, "") })
 	}
 	o.end.Reset(oldGatewayMemory)
-	o.findings.Set(onced.FindingOldGateway, fmt.Sprintf("in the last %.0f minutes, a gateway of an earlier release has served %s without its guard, "+
+	o.findings.Set(admin.FindingOldGateway, fmt.Sprintf("in the last %.0f minutes, a gateway of an earlier release has served %s without its guard, "+
 		"so a paid order can be paid again: upgrade that gateway, and give it the guard; see docs/changes.md#guards", oldGatewayMemory.Minutes(), route))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -144,7 +145,7 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 			continue
 		}
 		if r.LabelValue != "" {
-			onced.MarkRepeats(result.Records, r.LabelValue)
+			admin.MarkRepeats(result.Records, r.LabelValue)
 		}
 		return result, nil
 	}

@@ -2,7 +2,7 @@ package keys
 
 import (
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 )
 
 // awaitsOrder reports whether a refusal of the payment's own key can end with the next question about its order.
@@ -13,7 +13,7 @@ func awaitsOrder(r onced.ReserveRequest, code onced.Code) bool {
 // logDisagreement explains why a payment was refused although its lookup would let it run. Like a key, the order can be
 // confidential.
 func (k *Calls) logDisagreement(r onced.ReserveRequest, success onced.ID) {
-	reason := incident.Disagreement(r.Pays.Answer.Status)
+	reason := admin.Disagreement(r.Pays.Answer.Status)
 	k.log.Warn("a payment was refused, because its order has a stored success, but the lookup disagrees", "reason", reason,
 		"other_causes", "the lookup may lag; if two shops have this number, add the shop to pays.order",
 		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "key_digest", success.Digest())

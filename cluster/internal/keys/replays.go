@@ -7,15 +7,16 @@ import (
 	"sync"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // countReplays adds up the replays that the members have counted.
-func (k *Calls) countReplays(ctx context.Context, id onced.ID) onced.Replays {
+func (k *Calls) countReplays(ctx context.Context, id onced.ID) admin.Replays {
 	total := k.replays.of(id)
 	request, _ := json.Marshal(id) // It cannot fail.
 	total.Complete = true
 	for _, response := range k.node.CallReplays(ctx, request) {
-		var replays onced.Replays
+		var replays admin.Replays
 		if json.Unmarshal(response, &replays) != nil {
 			total.Complete = false
 			continue
@@ -68,15 +69,15 @@ func (c *ReplayCounter) add(id onced.ID, now onced.Instant) {
 }
 
 // of returns the replays of a key on this node.
-func (c *ReplayCounter) of(id onced.ID) onced.Replays {
+func (c *ReplayCounter) of(id onced.ID) admin.Replays {
 	hash := maphash.Comparable(c.seed, id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	recent, older := c.recent.keys[hash], c.older.keys[hash]
-	return onced.Replays{Count: recent.count + older.count, LastAt: max(recent.lastAt, older.lastAt), Since: c.older.since}
+	return admin.Replays{Count: recent.count + older.count, LastAt: max(recent.lastAt, older.lastAt), Since: c.older.since}
 }
 
-// Handle returns the onced.Replays of an onced.ID to another member. Both are in JSON.
+// Handle returns the admin.Replays of an onced.ID to another member. Both are in JSON.
 func (c *ReplayCounter) Handle(_ context.Context, request []byte) ([]byte, error) {
 	var id onced.ID
 	if err := json.Unmarshal(request, &id); err != nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 func replayedID(i int) onced.ID { return onced.ID{Tenant: "t", Key: onced.Key(fmt.Sprint(i))} }
@@ -21,7 +22,7 @@ func TestReplayCounter(t *testing.T) {
 		c.add(replayedID(i), now)
 		c.add(replayedID(-1), now)
 		if i == 10 {
-			if got, want := c.of(replayedID(-1)), (onced.Replays{Count: 11, LastAt: 12, Since: 1}); got != want {
+			if got, want := c.of(replayedID(-1)), (admin.Replays{Count: 11, LastAt: 12, Since: 1}); got != want {
 				t.Errorf("got %+v, want %+v", got, want)
 			}
 		}

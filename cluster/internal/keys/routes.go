@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/routetable"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/store"
 )
 
 // Routes returns what the cluster remembers about the routes of gateways.
-func (k *Calls) Routes() onced.RouteTable {
+func (k *Calls) Routes() routelist.RouteTable {
 	return routetable.Table{Read: k.readMeta, Submit: k.submitRoutes, Scan: k.scanRows}
 }
 

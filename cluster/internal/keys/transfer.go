@@ -9,18 +9,20 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/internal/stored"
 )
 
-var _ onced.Transfer = (*Calls)(nil)
+var _ admin.Transfer = (*Calls)(nil)
 
-// Import implements onced.Transfer.
-func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+// Import implements admin.Transfer.
+func (k *Calls) Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error) {
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
-	isUsers := func(i onced.Item) bool { return i.Scope != onced.InternalScope } // The notifier imports its events.
+	isUsers := func(i admin.Item) bool { return i.Scope != stored.InternalScope } // The notifier imports its events.
 	if err := k.node.CheckIntake(); err != nil && slices.ContainsFunc(r.Items, isUsers) {
 		return nil, err
 	}
@@ -35,21 +37,21 @@ func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impo
 	return outcomes, k.eraseCopies(ctx, r.Items)
 }
 
-// Export implements onced.Transfer.
-func (k *Calls) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
+// Export implements admin.Transfer.
+func (k *Calls) Export(ctx context.Context, cursor string) (admin.ExportResult, error) {
 	from, err := ParseExportCursor(cursor)
 	if err != nil {
-		return onced.ExportResult{}, err
+		return admin.ExportResult{}, err
 	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
-		return onced.ExportResult{}, Unavailable(fmt.Errorf("exporting: %w", err))
+		return admin.ExportResult{}, Unavailable(fmt.Errorf("exporting: %w", err))
 	}
 	items, next, err := k.table.Export(from)
 	if err != nil {
 		k.node.Fail(err)
-		return onced.ExportResult{}, Unavailable(err)
+		return admin.ExportResult{}, Unavailable(err)
 	}
 	return ExportPage(items, next, k.table.Meta()), nil
 }
@@ -64,8 +66,8 @@ func ParseExportCursor(cursor string) (from []byte, _ error) {
 }
 
 // ExportPage returns the page for the results of store.Table.Export. meta must be read after them.
-func ExportPage(items []onced.Item, next []byte, meta fsm.Meta) onced.ExportResult {
-	page := onced.ExportResult{
+func ExportPage(items []admin.Item, next []byte, meta fsm.Meta) admin.ExportResult {
+	page := admin.ExportResult{
 		Items:      slices.DeleteFunc(items, staysInCluster),
 		NextCursor: base64.RawURLEncoding.EncodeToString(next),
 	}
@@ -76,7 +78,7 @@ func ExportPage(items []onced.Item, next []byte, meta fsm.Meta) onced.ExportResu
 }
 
 // staysInCluster reports whether the item is a lock for a lookup, which would never expire after an import, or the incident.
-func staysInCluster(item onced.Item) bool {
+func staysInCluster(item admin.Item) bool {
 	isLock := item.Scope == protect.InternalScope && item.State == onced.StateUnknown
 	return isLock || item.ID == replicas.IncidentID
 }

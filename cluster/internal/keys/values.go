@@ -13,23 +13,24 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/redistable"
 )
 
-var _ onced.Values = (*Calls)(nil)
+var _ redistable.Values = (*Calls)(nil)
 
-// WriteValues implements onced.Values.
+// WriteValues implements redistable.Values.
 // If it refuses a new key, it applies none of the writes.
-func (k *Calls) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+func (k *Calls) WriteValues(ctx context.Context, r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	return k.writeValues(ctx, r, nil)
 }
 
 // writeValues is like WriteValues. decision is nil unless an operator requests the write.
-func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, decision *command.Decision) ([]onced.ValueResult, error) {
+func (k *Calls) writeValues(ctx context.Context, r redistable.WriteValuesRequest, decision *command.Decision) ([]redistable.ValueResult, error) {
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
 	lanes := k.lanes
-	if slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool { return w.ReturnOld }) {
+	if slices.ContainsFunc(r.Writes, func(w redistable.ValueWrite) bool { return w.ReturnOld }) {
 		lanes = k.largeLanes
 	}
 	lane := lanes.take()
@@ -52,31 +53,31 @@ func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, dec
 	if err != nil {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "%v", err)
 	}
-	if slices.ContainsFunc(results, func(r onced.ValueResult) bool { return r.Erased && r.Applied }) {
+	if slices.ContainsFunc(results, func(r redistable.ValueResult) bool { return r.Erased && r.Applied }) {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "the write was repeated, and an erasure had removed its result in the meantime")
 	}
 	return results, nil
 }
 
-// ReadValues implements onced.Values.
-func (k *Calls) ReadValues(ctx context.Context, r onced.ReadValuesRequest) (onced.ReadValuesResult, error) {
+// ReadValues implements redistable.Values.
+func (k *Calls) ReadValues(ctx context.Context, r redistable.ReadValuesRequest) (redistable.ReadValuesResult, error) {
 	if err := r.Validate(); err != nil {
-		return onced.ReadValuesResult{}, err
+		return redistable.ReadValuesResult{}, err
 	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
 	for {
 		now, err := k.node.WaitForLeaderIndex(ctx)
 		if err != nil {
-			return onced.ReadValuesResult{}, Unavailable(fmt.Errorf("reading: %w", err))
+			return redistable.ReadValuesResult{}, Unavailable(fmt.Errorf("reading: %w", err))
 		}
 		result, err := k.table.ReadValues(r)
 		if onced.CodeOf(err) == onced.CodeInvalidRequest {
-			return onced.ReadValuesResult{}, onced.AsProblem(err)
+			return redistable.ReadValuesResult{}, onced.AsProblem(err)
 		}
 		if err != nil {
 			k.node.Fail(err)
-			return onced.ReadValuesResult{}, Unavailable(err)
+			return redistable.ReadValuesResult{}, Unavailable(err)
 		}
 		if !anyExpired(result.Values, now) {
 			result.Now = max(result.Now, now)
@@ -85,12 +86,12 @@ func (k *Calls) ReadValues(ctx context.Context, r onced.ReadValuesRequest) (once
 		// The table's clock stands still between two entries. A value that has expired since the last one must not
 		// be returned. It must not be left out either, because the next leader's clock may be slightly behind.
 		if _, err := k.submit(ctx, &command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}}, propose.CallerOwner); err != nil {
-			return onced.ReadValuesResult{}, Unavailable(fmt.Errorf("reading: %w", err))
+			return redistable.ReadValuesResult{}, Unavailable(fmt.Errorf("reading: %w", err))
 		}
 	}
 }
 
-func anyExpired(values []*onced.Value, now onced.Instant) bool {
+func anyExpired(values []*redistable.Value, now onced.Instant) bool {
 	for _, v := range values {
 		if v != nil && v.ExpiresAt != 0 && v.ExpiresAt <= now {
 			return true

@@ -9,8 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Result is the result of a command.
@@ -109,10 +110,10 @@ func mayBeginWork(cmd *command.Command) bool {
 		return r.Step == nil &&
 			r.Pays.GetToken() == 0 &&
 			r.Operation.GetResume() == 0 &&
-			r.Id.GetScope() != onced.InternalScope
+			r.Id.GetScope() != stored.InternalScope
 	}
 	if v := cmd.GetWriteValues(); v != nil {
-		return !slices.ContainsFunc(v.Writes, func(w *command.ValueWrite) bool { return w.Conditions&uint32(onced.IfAbsent) == 0 })
+		return !slices.ContainsFunc(v.Writes, func(w *command.ValueWrite) bool { return w.Conditions&uint32(redistable.IfAbsent) == 0 })
 	}
 	return cmd.GetImport() != nil
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -32,7 +32,7 @@ type Config struct {
 	Dir      *store.Dir
 	Link     Link // nil for a network on which nodes cannot move
 	View     func() View
-	Report   func(kind onced.FindingKind, text string) // an empty text ends the finding
+	Report   func(kind admin.FindingKind, text string) // an empty text ends the finding
 }
 
 // View is the state of a node's Raft. It is the zero value before Raft runs.
@@ -208,8 +208,8 @@ func (g *Guard) update(r replies, decide func(replies, View) (state, store.Addre
 	g.locateMembers(r, view.Members)
 	copied, moved := g.describeCopies(view.Members), g.describeMoves(r, view.Members)
 	g.mu.Unlock()
-	g.cfg.Report(onced.FindingCopiedNode, copied)
-	g.cfg.Report(onced.FindingMovedNode, moved)
+	g.cfg.Report(admin.FindingCopiedNode, copied)
+	g.cfg.Report(admin.FindingMovedNode, moved)
 	return nil
 }
 

@@ -60,7 +60,7 @@ func (s Shop) Start(key onced.Key) Grant {
 func (s Shop) Step(operation Grant, name string) Grant {
 	s.T.Helper()
 	step, _ := json.Marshal(onced.Step{Name: name, Key: operation.ID.Key, Token: operation.Token})
-	return s.Call(onced.ID{Scope: onced.StepScope, Key: onced.StepKey(operation.StepSeed, name)}, "reserve", fmt.Appendf(nil, `{"fingerprint":"","lease":"5m","step":%s}`, step))
+	return s.Call(onced.ID{Scope: onced.StepScope, Key: stored.StepKey(operation.StepSeed, name)}, "reserve", fmt.Appendf(nil, `{"fingerprint":"","lease":"5m","step":%s}`, step))
 }
 
 // CompleteStep completes a step with the status 200.

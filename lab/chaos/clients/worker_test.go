@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/history"
 )
@@ -19,7 +20,7 @@ type delayingNode struct {
 	afterGrant func()
 }
 
-func (delayingNode) Status(context.Context) onced.ClusterStatus { return onced.ClusterStatus{} }
+func (delayingNode) Status(context.Context) admin.ClusterStatus { return admin.ClusterStatus{} }
 func (delayingNode) Ready() error                               { return nil }
 func (delayingNode) Role() string                               { return "" }
 

@@ -10,29 +10,30 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/reports"
 )
 
 // isJustified reports whether a fault can cause a finding: faults make disks slow, full, or broken, and keep members behind. No fault
 // changes a setting or a key, copies a node, moves one, or takes a committed entry from a majority: a replacement has a new
 // name and address, and only one node at a time has damaged files. Tables differ only in the [Incidents].
-func isJustified(kind onced.FindingKind) bool {
-	return kind == onced.FindingSlowDisk || kind == onced.FindingOldBytes || kind == onced.FindingCatchUp ||
-		kind == onced.FindingDisksFull
+func isJustified(kind admin.FindingKind) bool {
+	return kind == admin.FindingSlowDisk || kind == admin.FindingOldBytes || kind == admin.FindingCatchUp ||
+		kind == admin.FindingDisksFull
 }
 
 // statusAlarms returns the unmatched requests of a status, and the warnings and problems that no fault justifies. It finds the
 // justified ones by assessing a copy that has only what faults change, so any new kind of problem is an alarm.
-func statusAlarms(s onced.ClusterStatus) (alarms []string) {
-	faulty := onced.ClusterStatus{ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, CommitIndex: s.CommitIndex}
+func statusAlarms(s admin.ClusterStatus) (alarms []string) {
+	faulty := admin.ClusterStatus{ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, CommitIndex: s.CommitIndex}
 	for _, m := range s.Members {
-		hasIncident := m.Reports(onced.FindingTablesDiffer)
-		m.MemberInfo = onced.MemberInfo{
+		hasIncident := m.Reports(admin.FindingTablesDiffer)
+		m.MemberInfo = admin.MemberInfo{
 			DiskFreeBytes: m.DiskFreeBytes, DiskMinBytes: m.DiskMinBytes,
-			Findings: slices.DeleteFunc(slices.Clone(m.Findings), func(f onced.Finding) bool { return !isJustified(f.Kind) }),
+			Findings: slices.DeleteFunc(slices.Clone(m.Findings), func(f admin.Finding) bool { return !isJustified(f.Kind) }),
 		}
 		if hasIncident { // It changes the advice about members that are down. Its own text remains an alarm.
-			m.Findings = append(m.Findings, onced.Finding{Kind: onced.FindingTablesDiffer})
+			m.Findings = append(m.Findings, admin.Finding{Kind: admin.FindingTablesDiffer})
 		}
 		faulty.Members = append(faulty.Members, m)
 	}
@@ -48,7 +49,7 @@ func statusAlarms(s onced.ClusterStatus) (alarms []string) {
 		}
 	}
 	for _, hint := range s.Hints {
-		if strings.HasPrefix(hint, onced.HintWarning) && !slices.Contains(faulty.Hints, hint) {
+		if strings.HasPrefix(hint, reports.HintWarning) && !slices.Contains(faulty.Hints, hint) {
 			alarms = append(alarms, hint)
 		}
 	}
@@ -67,14 +68,14 @@ func (c *Cluster) FalseAlarms() (alarms []string) {
 		if err != nil {
 			alarms = append(alarms, fmt.Sprintf("the findings of %s are unknown: %v", n.Name, err))
 		}
-		for _, kind := range slices.DeleteFunc(slices.Clone(onced.FindingKinds), isJustified) {
+		for _, kind := range slices.DeleteFunc(slices.Clone(admin.FindingKinds), isJustified) {
 			text, json := []byte(" finding="+kind), []byte(`"finding":"`+kind+`"`)
 			for line := range bytes.Lines(log) {
 				if !bytes.Contains(line, text) && !bytes.Contains(line, json) {
 					continue
 				}
 				// The line about the end of a finding does not say which one it was, but follows one that does.
-				isEnd := kind == onced.FindingTablesDiffer && bytes.Contains(line, []byte("a problem has ended"))
+				isEnd := kind == admin.FindingTablesDiffer && bytes.Contains(line, []byte("a problem has ended"))
 				if !isEnd && !c.Incidents.justifies(string(line)) {
 					alarms = append(alarms, fmt.Sprintf("%s reported %s: %s", n.Name, kind, bytes.TrimSpace(line)))
 					break

@@ -28,7 +28,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/internal/billing"
@@ -262,7 +262,7 @@ func (c *Cluster) WaitReady(ctx context.Context, timeout time.Duration) error {
 				return err
 			}
 			for _, other := range c.Nodes() {
-				isVoter := func(m onced.Member) bool { return m.ID == other.Name && m.Voter }
+				isVoter := func(m admin.Member) bool { return m.ID == other.Name && m.Voter }
 				if !slices.ContainsFunc(status.Members, isVoter) {
 					return fmt.Errorf("%s reports that %s is not a voter", n.Name, other.Name)
 				}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced/internal/replicas"
+	"github.com/onced/onced/fsm/replicas"
 )
 
 // Compare runs the comparison on demand through a node. The result lacks the differences that [Node.Damage] explains, and

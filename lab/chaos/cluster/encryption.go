@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/leaks"
@@ -77,8 +77,8 @@ func (c *Cluster) RotateKey(ctx context.Context) (removed int, err error) {
 	}
 	before := len(c.keys)
 	c.keys = slices.DeleteFunc(c.keys, func(secret [crypt.KeyBytes]byte) bool {
-		return slices.ContainsFunc(status.Encryption.Keys, func(key onced.EncryptionKey) bool {
-			return (key.State == onced.KeyRemovable || key.State == onced.KeyUnused) && key.ID == crypt.NewKey(secret).String()
+		return slices.ContainsFunc(status.Encryption.Keys, func(key admin.EncryptionKey) bool {
+			return (key.State == admin.KeyRemovable || key.State == admin.KeyUnused) && key.ID == crypt.NewKey(secret).String()
 		})
 	})
 	removed, err = before-len(c.keys), c.addKey()

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Incidents are the findings about tables that differ which a fault has caused on purpose. All others are false alarms.
@@ -61,12 +61,12 @@ func (n *Node) Incident(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	i := slices.IndexFunc(status.Members, func(m onced.Member) bool { return m.ID == n.Name })
+	i := slices.IndexFunc(status.Members, func(m admin.Member) bool { return m.ID == n.Name })
 	if i < 0 {
 		return "", fmt.Errorf("%s is missing from its own status", n.Name)
 	}
 	for _, f := range status.Members[i].Findings {
-		if f.Kind == onced.FindingTablesDiffer {
+		if f.Kind == admin.FindingTablesDiffer {
 			return f.Text, nil
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
-	"github.com/onced/onced/internal/replicas"
 )
 
 // TestOnlyCausedIncidentsAreJustified reports an incident again after its fault, as a restarted node can, and then another one.
@@ -28,8 +28,8 @@ func TestOnlyCausedIncidentsAreJustified(t *testing.T) {
 	board := logs.NewFindings(slog.New(slog.NewTextHandler(log, nil)))
 	report := func(i replicas.Incident, wantAlarms int) {
 		t.Helper()
-		board.Set(onced.FindingTablesDiffer, i.Finding())
-		board.Set(onced.FindingTablesDiffer, "")
+		board.Set(admin.FindingTablesDiffer, i.Finding())
+		board.Set(admin.FindingTablesDiffer, "")
 		if alarms := c.FalseAlarms(); len(alarms) != wantAlarms {
 			t.Errorf("%+v: got the alarms %q, want %d", i, alarms, wantAlarms)
 		}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 )
 
@@ -48,7 +48,7 @@ func (c *Cluster) Watch(log func(text string)) *Watcher {
 
 var numbers = regexp.MustCompile(`\d+`)
 
-func (w *Watcher) add(status onced.ClusterStatus) {
+func (w *Watcher) add(status admin.ClusterStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.statuses++

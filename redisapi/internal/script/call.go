@@ -8,13 +8,13 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // Call is a script with its keys and arguments.
 type Call struct {
 	// Write has the effect of the script. If TimeError is set, the script has no effect, and Write must not run.
-	Write onced.ValueWrite
+	Write redistable.ValueWrite
 	// TimeError says why the time to live is invalid. Redis reports it only if the script reaches the command that has
 	// the time, so the reply depends on the value of Write.EqualKey; see ReplyToRead.
 	TimeError error
@@ -33,7 +33,7 @@ type OK struct{}
 type storedValue struct{}
 
 // ParseTime parses the time to live of a command with the given action.
-type ParseTime func(action onced.ValueAction, unit time.Duration, amount []byte) (onced.ExpiryTime, error)
+type ParseTime func(action redistable.ValueAction, unit time.Duration, amount []byte) (redistable.ExpiryTime, error)
 
 // Bind returns a call, which does not refer to the memory of the keys and the arguments. The error says why no write has
 // the effect of the script with these arguments.
@@ -48,10 +48,10 @@ func (s *Script) Bind(keys, args [][]byte, parse ParseTime) (*Call, error) {
 			return nil, fmt.Errorf("the script converts ARGV[%d] to a number; this port supports only whole numbers of up to 15 digits", argument.n)
 		}
 	}
-	c := &Call{script: s, Write: onced.ValueWrite{
+	c := &Call{script: s, Write: redistable.ValueWrite{
 		Key: string(in.bytes(s.write.key)), Action: s.write.action, Data: in.bytes(s.write.data),
 		If: s.condition, EqualKey: string(in.bytes(s.key)), EqualData: in.bytes(s.owner),
-		Expiry: onced.ExpiryTime{Keep: s.write.expiry.keep},
+		Expiry: redistable.ExpiryTime{Keep: s.write.expiry.keep},
 	}}
 	for st, reply := range s.replies {
 		c.replies[st] = in.reply(reply)
@@ -97,7 +97,7 @@ var errInvalidTime = errors.New("the time to live in the script is not a positiv
 func (c *Call) extend(in inputs, parse ParseTime) error {
 	s := c.script
 	amount := in.bytes(s.write.expiry.amount)
-	expiry, err := parse(onced.SetExpiry, s.write.expiry.unit, amount)
+	expiry, err := parse(redistable.SetExpiry, s.write.expiry.unit, amount)
 	if err != nil {
 		return errInvalidTime
 	}
@@ -105,7 +105,7 @@ func (c *Call) extend(in inputs, parse ParseTime) error {
 	switch {
 	case expiry.AfterMs > 0:
 	case expiry.Extend && string(amount) == "0", s.onlyPositive && !expiry.Extend:
-		expiry = onced.ExpiryTime{Keep: true}
+		expiry = redistable.ExpiryTime{Keep: true}
 	case s.onlyPositive: // The result would depend on the remaining time.
 		return errors.New("this port cannot extend a lock by a negative time")
 	}
@@ -114,10 +114,10 @@ func (c *Call) extend(in inputs, parse ParseTime) error {
 }
 
 // ReplyToWrite returns the script's reply, given the result of Write.
-func (c *Call) ReplyToWrite(result onced.ValueResult) Reply {
+func (c *Call) ReplyToWrite(result redistable.ValueResult) Reply {
 	st := other
 	switch {
-	case result.Applied && (result.Existed || c.script.condition == onced.IfEqual):
+	case result.Applied && (result.Existed || c.script.condition == redistable.IfEqual):
 		st = own
 	case !result.Existed:
 		st = missing
@@ -126,7 +126,7 @@ func (c *Call) ReplyToWrite(result onced.ValueResult) Reply {
 }
 
 // ReplyToRead returns the reply of a call with a TimeError, given the value of Write.EqualKey, or nil.
-func (c *Call) ReplyToRead(value *onced.Value) Reply {
+func (c *Call) ReplyToRead(value *redistable.Value) Reply {
 	switch {
 	case value == nil:
 		return c.replies[missing]

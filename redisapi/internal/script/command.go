@@ -6,12 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // change is what a script writes. The zero value means nothing.
 type change struct {
-	action onced.ValueAction
+	action redistable.ValueAction
 	key    term
 	data   term // for SetValue
 	expiry expiry
@@ -52,9 +52,9 @@ func (t *tracer) command(args []term, caught bool) term {
 		t.exists(key)
 		return timeLeft
 	case (name == "del" || name == "unlink") && n == 0:
-		return count(t.write(t.exists(key), change{action: onced.DeleteValue, key: key}))
+		return count(t.write(t.exists(key), change{action: redistable.DeleteValue, key: key}))
 	case (name == "expire" || name == "pexpire") && n == 1:
-		c := change{action: onced.SetExpiry, key: key, expiry: expiry{amount: args[0], unit: unit}}
+		c := change{action: redistable.SetExpiry, key: key, expiry: expiry{amount: args[0], unit: unit}}
 		t.useTime(c, caught)
 		return count(t.write(t.exists(key), c))
 	case name == "setnx" && n == 1:
@@ -105,7 +105,7 @@ func (t *tracer) useTime(c change, caught bool) {
 		f.severalTimes = true
 	}
 	f.unclearErrors = f.unclearErrors || caught || f.timed.action != 0 && f.timed.action != c.action
-	if f.timed.action != onced.SetValue { // SET accepts fewer times than EXPIRE.
+	if f.timed.action != redistable.SetValue { // SET accepts fewer times than EXPIRE.
 		f.timed = c
 	}
 	t.checksTime = true
@@ -138,7 +138,7 @@ func (t *tracer) set(key, data term, e expiry, condition string, caught bool) te
 	if !data.isInput() {
 		return t.fail(errors.New("it stores something other than a string or an argument"))
 	}
-	c := change{action: onced.SetValue, key: key, data: data, expiry: e}
+	c := change{action: redistable.SetValue, key: key, data: data, expiry: e}
 	if e.unit != 0 {
 		t.useTime(c, caught)
 	}

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"reflect"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // state is the state of the key that a script examines.
@@ -45,7 +45,7 @@ type outcome struct {
 type Script struct {
 	form
 	write     change
-	condition onced.ValueConditions
+	condition redistable.ValueConditions
 	replies   [states]term
 	extension
 }
@@ -114,17 +114,17 @@ func (s *Script) findWrite() bool {
 	case s.outcomes[other][0].change != none:
 		return false
 	case ifOwn == none: // The result does not say whose value the key has.
-		s.write, s.condition = ifMissing, onced.IfAbsent
+		s.write, s.condition = ifMissing, redistable.IfAbsent
 		return ifMissing != none && ifMissing.key == s.key && s.replies[own] == s.replies[other]
 	case ifMissing == none && ifOwn.key != s.key: // The result describes only the key that is written.
-		s.write, s.condition = ifOwn, onced.IfEqual
+		s.write, s.condition = ifOwn, redistable.IfEqual
 		return s.replies[missing] == s.replies[other] && s.replies[own].kind != storedTerm
 	case ifMissing == none:
-		s.write, s.condition = ifOwn, onced.IfEqual
+		s.write, s.condition = ifOwn, redistable.IfEqual
 		return true
 	}
-	s.write, s.condition = ifMissing, onced.IfEqualOrAbsent
-	renewal := change{action: onced.SetExpiry, key: s.key, expiry: ifMissing.expiry}
+	s.write, s.condition = ifMissing, redistable.IfEqualOrAbsent
+	renewal := change{action: redistable.SetExpiry, key: s.key, expiry: ifMissing.expiry}
 	return ifMissing.key == s.key && (ifOwn == ifMissing || ifOwn == renewal && ifMissing.data == s.owner)
 }
 
@@ -147,10 +147,10 @@ var extensions = []*Script{
 // newExtension returns a script that extends a lock. The text is what the script means.
 func newExtension(e extension) *Script {
 	text := `if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end local ms = ARGV[2] `
-	condition := onced.IfEqual
+	condition := redistable.IfEqual
 	if e.adds {
 		text += `local left = redis.call('pttl', KEYS[1]) if left < 0 then return 0 end if ARGV[3] == '0' then ms = ms + left end `
-		condition |= onced.IfExpires
+		condition |= redistable.IfExpires
 	}
 	if e.onlyPositive {
 		text += `if tonumber(ms) <= 0 then return 1 end `

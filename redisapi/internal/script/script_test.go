@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // The tests of package redisapi compare the scripts with a Redis server.
@@ -60,8 +60,8 @@ func FuzzRecognize(f *testing.F) {
 			t.Errorf("the beginning is %q", shown)
 		}
 		if s, err := Recognize(text); err == nil {
-			parse := func(onced.ValueAction, time.Duration, []byte) (onced.ExpiryTime, error) {
-				return onced.ExpiryTime{}, nil
+			parse := func(redistable.ValueAction, time.Duration, []byte) (redistable.ExpiryTime, error) {
+				return redistable.ExpiryTime{}, nil
 			}
 			_, _ = s.Bind([][]byte{nil}, [][]byte{nil, []byte("5")}, parse)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/s3test"
 )
 
@@ -56,23 +56,23 @@ func (n testNode) Role() string {
 	return "follower"
 }
 
-func (n testNode) Status(context.Context) onced.ClusterStatus {
-	status := onced.ClusterStatus{NodeID: fmt.Sprint(n.number)}
+func (n testNode) Status(context.Context) admin.ClusterStatus {
+	status := admin.ClusterStatus{NodeID: fmt.Sprint(n.number)}
 	for number, s := range n.schedulers.Range {
-		info := onced.MemberInfo{Backup: new(s.(*Scheduler).Status())}
-		status.Members = append(status.Members, onced.Member{ID: fmt.Sprint(number), MemberInfo: info})
+		info := admin.MemberInfo{Backup: new(s.(*Scheduler).Status())}
+		status.Members = append(status.Members, admin.Member{ID: fmt.Sprint(number), MemberInfo: info})
 	}
 	return status
 }
 
-func (n testNode) Backup(context.Context, bool) (*onced.Backup, error) {
+func (n testNode) Backup(context.Context, bool) (*admin.Backup, error) {
 	index := 100 + n.attempts.Add(1)
 	time.Sleep(n.delay)
 	content := encode(index, n.size)
 	if n.damaged.Load() {
 		content[len(content)-1]++
 	}
-	return &onced.Backup{ReadCloser: io.NopCloser(bytes.NewReader(content)), Size: int64(len(content)), Index: index, ClusterID: clusterID}, nil
+	return &admin.Backup{ReadCloser: io.NopCloser(bytes.NewReader(content)), Size: int64(len(content)), Index: index, ClusterID: clusterID}, nil
 }
 
 // add returns a node's scheduler for hourly backups.

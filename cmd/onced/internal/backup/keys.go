@@ -6,20 +6,20 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
 // Keys returns which encryption keys the verified backups at the destination need, including those of other clusters, from which
 // this one may have been restored. It is nil unless Config.ListKeys is set, and does not wait for the destination.
-func (s *Scheduler) Keys() []onced.BackupsFor {
+func (s *Scheduler) Keys() []admin.BackupsFor {
 	keys := *s.keys.Load()
-	var groups []onced.BackupsFor
+	var groups []admin.BackupsFor
 	oldestFirst := func(a, b name) int { return cmp.Or(a.time.Compare(b.time), a.compare(b)) }
 	for _, n := range slices.SortedFunc(maps.Keys(keys), oldestFirst) {
-		i := slices.IndexFunc(groups, func(g onced.BackupsFor) bool { return g.Key == keys[n] })
+		i := slices.IndexFunc(groups, func(g admin.BackupsFor) bool { return g.Key == keys[n] })
 		if i < 0 {
-			i, groups = len(groups), append(groups, onced.BackupsFor{Key: keys[n], Location: s.cfg.Destination.String()})
+			i, groups = len(groups), append(groups, admin.BackupsFor{Key: keys[n], Location: s.cfg.Destination.String()})
 		}
 		groups[i].Count, groups[i].Newest = groups[i].Count+1, n.String()
 	}

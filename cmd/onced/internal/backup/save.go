@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/store"
 )
 
@@ -32,7 +33,7 @@ func (s *Scheduler) backUp(ctx context.Context, found inventory) error {
 	if err != nil {
 		return fmt.Errorf("saving a backup in %s: %w", s.cfg.Destination, cmp.Or(context.Cause(ctx), err))
 	}
-	s.update(func(b *onced.BackupStatus) { b.NewestAt = onced.InstantOf(saved.time) })
+	s.update(func(b *admin.BackupStatus) { b.NewestAt = onced.InstantOf(saved.time) })
 	if err := cmp.Or(cleanupErr, s.prune(ctx, found, saved)); err != nil {
 		return fmt.Errorf("deleting old backups in %s: %w", s.cfg.Destination, err)
 	}

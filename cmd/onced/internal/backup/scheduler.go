@@ -12,14 +12,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Node is the member of the cluster on which a Scheduler runs. See cluster.Node.
 type Node interface {
 	ClusterID() string
 	Role() string
-	Status(context.Context) onced.ClusterStatus
-	Backup(ctx context.Context, stale bool) (*onced.Backup, error)
+	Status(context.Context) admin.ClusterStatus
+	Backup(ctx context.Context, stale bool) (*admin.Backup, error)
 }
 
 // Config contains the settings of a Scheduler. All fields but ListKeys are required.
@@ -45,14 +46,14 @@ type Scheduler struct {
 	failures prometheus.Counter
 
 	mu     sync.Mutex
-	status onced.BackupStatus
+	status admin.BackupStatus
 
 	keys atomic.Pointer[map[name]string] // the encryption key of each backup; never nil
 }
 
 // NewScheduler returns a Scheduler and registers its metrics.
 func NewScheduler(c Config) *Scheduler {
-	s := &Scheduler{cfg: c, status: onced.BackupStatus{IntervalMs: c.Interval.Milliseconds()}}
+	s := &Scheduler{cfg: c, status: admin.BackupStatus{IntervalMs: c.Interval.Milliseconds()}}
 	s.keys.Store(&map[name]string{})
 	s.failures = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "onced_backup_failures_total", Help: "Failed attempts to make, list, or delete scheduled backups.",
@@ -69,13 +70,13 @@ func NewScheduler(c Config) *Scheduler {
 }
 
 // Status returns what the node must report to the other members. It does not wait for the destination.
-func (s *Scheduler) Status() onced.BackupStatus {
+func (s *Scheduler) Status() admin.BackupStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.status
 }
 
-func (s *Scheduler) update(change func(*onced.BackupStatus)) {
+func (s *Scheduler) update(change func(*admin.BackupStatus)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.status)
@@ -103,10 +104,10 @@ func (s *Scheduler) Run(ctx context.Context) {
 		switch {
 		case err == nil:
 			backoff = 0
-			s.update(func(b *onced.BackupStatus) { b.Error = "" })
+			s.update(func(b *admin.BackupStatus) { b.Error = "" })
 		case ctx.Err() == nil:
 			backoff = min(max(2*backoff, firstRetry), s.cfg.Interval/4)
-			s.update(func(b *onced.BackupStatus) { b.Error = err.Error() })
+			s.update(func(b *admin.BackupStatus) { b.Error = err.Error() })
 			s.failures.Inc()
 			s.cfg.Logger.Error("a scheduled backup failed", "error", err)
 		}
@@ -139,13 +140,13 @@ func (s *Scheduler) check(ctx context.Context) error {
 			newest = onced.InstantOf(n.time)
 		}
 	}
-	s.update(func(b *onced.BackupStatus) { b.NewestAt = newest })
+	s.update(func(b *admin.BackupStatus) { b.NewestAt = newest })
 	if !s.due() {
 		return nil
 	}
 	// Set this before calling the other members, so that an old and a new leader cannot miss each other.
-	s.update(func(b *onced.BackupStatus) { b.RunningSince = onced.InstantOf(time.Now()) })
-	defer s.update(func(b *onced.BackupStatus) { b.RunningSince = 0 })
+	s.update(func(b *admin.BackupStatus) { b.RunningSince = onced.InstantOf(time.Now()) })
+	defer s.update(func(b *admin.BackupStatus) { b.RunningSince = 0 })
 	if s.madeElsewhere(ctx) {
 		return nil
 	}
@@ -155,7 +156,7 @@ func (s *Scheduler) check(ctx context.Context) error {
 // madeElsewhere reports whether another member is making the backup of this interval, or has it in its own directory.
 func (s *Scheduler) madeElsewhere(ctx context.Context) bool {
 	status := s.cfg.Node.Status(ctx)
-	return slices.ContainsFunc(status.Members, func(m onced.Member) bool {
+	return slices.ContainsFunc(status.Members, func(m admin.Member) bool {
 		return m.ID != status.NodeID && m.Backup != nil && (s.isCurrent(m.Backup.NewestAt) || s.isCurrent(m.Backup.RunningSince))
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/choice"
 	"github.com/onced/onced/internal/wire"
 )
@@ -19,7 +20,7 @@ import (
 // Survey is what the addresses in --nodes say about their clusters. All slices are in the order of Nodes.
 type Survey struct {
 	Nodes    []NodeAPI
-	Statuses []onced.ClusterStatus
+	Statuses []admin.ClusterStatus
 	Errs     []error // why an address has not sent its status
 	Pin      string  // --cluster-id
 
@@ -37,13 +38,13 @@ func (c *ClusterFlags) survey(ctx context.Context, withStatus bool) (Survey, err
 	if c.ClusterID = strings.TrimSpace(c.ClusterID); c.ClusterID != "" && !wire.IsClusterID(c.ClusterID) {
 		return Survey{}, Refuse(fmt.Errorf("--cluster-id or ONCED_CLUSTER_ID: %.80q is invalid; use the 32 hexadecimal digits exactly as onced status shows them", c.ClusterID))
 	}
-	s := Survey{nodes, make([]onced.ClusterStatus, len(nodes)), make([]error, len(nodes)), c.ClusterID, make(choice.Sightings, len(nodes))}
+	s := Survey{nodes, make([]admin.ClusterStatus, len(nodes)), make([]error, len(nodes)), c.ClusterID, make(choice.Sightings, len(nodes))}
 	var probes sync.WaitGroup
 	for i, node := range nodes {
 		probes.Go(func() { s.seen[i] = choice.Sample(nil, func() wire.Identity { return node.probe(ctx) }) })
 	}
 	if withStatus {
-		s.Statuses, s.Errs = GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+		s.Statuses, s.Errs = GetAll[admin.ClusterStatus](ctx, nodes, "/v1/cluster")
 	}
 	probes.Wait()
 	return s, nil
@@ -170,7 +171,7 @@ func (s Survey) Twins(clusterID string) string {
 }
 
 // startedAt returns when the process that has sent a status was started, or 0 if it does not say.
-func startedAt(s onced.ClusterStatus) onced.Instant {
+func startedAt(s admin.ClusterStatus) onced.Instant {
 	if i := slices.IndexFunc(s.Members, Named(s.NodeID)); i >= 0 {
 		return s.Members[i].StartedAt
 	}
@@ -181,4 +182,4 @@ func startedAt(s onced.ClusterStatus) onced.Instant {
 const StatusTimeout = 1500 * time.Millisecond
 
 // Named returns a function that reports whether a member has the ID.
-func Named(id string) func(onced.Member) bool { return func(m onced.Member) bool { return m.ID == id } }
+func Named(id string) func(admin.Member) bool { return func(m admin.Member) bool { return m.ID == id } }

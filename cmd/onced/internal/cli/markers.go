@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // KeyClient is a client for operators. For them, the markers of the Redis port are records like all others.
@@ -65,7 +66,7 @@ func (k KeyClient) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.R
 	if !IsMarker(r.Scope) {
 		return k.Client.Resolve(ctx, r)
 	}
-	marker := onced.ResolveMarkerRequest{ID: r.ID, Token: r.Token, Reason: r.Reason}
+	marker := redistable.ResolveMarkerRequest{ID: r.ID, Token: r.Token, Reason: r.Reason}
 	if r.Response != nil {
 		value := string(r.Response.Body)
 		marker.Value = &value
@@ -86,5 +87,5 @@ func (k KeyClient) Forget(ctx context.Context, r onced.ForgetRequest) error {
 		return onced.Problemf(onced.CodeOutcomeUnknown, "the application may still be running the operation")
 	}
 	reason := cmp.Or(r.Reason, "onced keys forget")
-	return k.ResolveMarker(ctx, onced.ResolveMarkerRequest{ID: r.ID, Token: record.Token, Reason: reason})
+	return k.ResolveMarker(ctx, redistable.ResolveMarkerRequest{ID: r.ID, Token: record.Token, Reason: reason})
 }

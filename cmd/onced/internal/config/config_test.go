@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // defaults returns what the command line parser returns without any flags.
@@ -140,7 +140,7 @@ func TestRedisSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (marker.Pattern{Value: "__in_flight__", Lease: 30 * time.Second}); got.RedisAddr != "127.0.0.1:6379" || got.RedisInFlight[0] != want {
+	if want := (redistable.MarkerPattern{Value: "__in_flight__", Lease: 30 * time.Second}); got.RedisAddr != "127.0.0.1:6379" || got.RedisInFlight[0] != want {
 		t.Errorf("redis_addr %s, redis_in_flight %+v", got.RedisAddr, got.RedisInFlight)
 	}
 }

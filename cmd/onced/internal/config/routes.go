@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -42,7 +42,7 @@ func (f *RouteFile) HasOwnSecret() bool { return f.gatewaySecret != "" }
 // TenantSecret returns the gateway's secret, or none if its tenants do not depend on one. copyFile is a copy of it, or "".
 func (f *RouteFile) TenantSecret(copyFile string) (usertext.Secret, error) {
 	switch {
-	case !onced.TenantUsesSecret(f.gateway.Tenant):
+	case !routelist.TenantUsesSecret(f.gateway.Tenant):
 		return usertext.Secret{}, nil
 	case f.HasOwnSecret():
 		return chooseSecret("gateway_secret_file", f.gatewaySecret, copyFile)

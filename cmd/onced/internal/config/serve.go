@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/crypt"
-	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/s3"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -81,8 +81,8 @@ type Serve struct {
 	LogLevel        string        `group:"Operations" name:"log-level" yaml:"log_level" placeholder:"LEVEL" default:"info" help:"Lowest level that is logged: debug, info, warn, or error (${default})."`
 	LogFormat       string        `group:"Operations" name:"log-format" yaml:"log_format" placeholder:"FORMAT" default:"text" help:"Format of the log: text or json (${default})."`
 
-	RedisInFlight marker.List     `kong:"-" group:"API" name:"redis-in-flight" yaml:"redis_in_flight" help:"Describes the Redis values that mark a running operation, so that onced can find stuck keys."`
-	Gateway       *gateway.Config `kong:"-" group:"Gateway" yaml:"gateway" help:"The service to protect, and its routes. Without this block, the node runs no gateway. See docs/routes.md."`
+	RedisInFlight redistable.MarkerList `kong:"-" group:"API" name:"redis-in-flight" yaml:"redis_in_flight" help:"Describes the Redis values that mark a running operation, so that onced can find stuck keys."`
+	Gateway       *gateway.Config       `kong:"-" group:"Gateway" yaml:"gateway" help:"The service to protect, and its routes. Without this block, the node runs no gateway. See docs/routes.md."`
 
 	// Secrets is the content of ClusterSecretFile, and Secret its newest one. Without a file of its own, GatewaySecret is
 	// Secrets.Gateway.

@@ -11,7 +11,7 @@ import (
 	"github.com/onced/onced/internal/tokens"
 )
 
-// Shared returns the settings that should be equal on all members, for onced.NodeDiagnosis. The gateway's configuration
+// Shared returns the settings that should be equal on all members, for admin.NodeDiagnosis. The gateway's configuration
 // and the tokens are those in use, which can be nil. Paths are left out, because they can differ between machines.
 //
 // Nodes of different releases are compared, so the form of a value must never change.

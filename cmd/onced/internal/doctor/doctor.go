@@ -12,14 +12,14 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Facts is what is known about a cluster.
 type Facts struct {
 	Now    time.Time
-	Status onced.ClusterStatus // from the best-informed node; zero if none responds
-	Nodes  []onced.NodeDiagnosis
+	Status admin.ClusterStatus // from the best-informed node; zero if none responds
+	Nodes  []admin.NodeDiagnosis
 	APIs   []API
 	Twins  string // describes two processes that run as the same node, or is ""
 	// NoChoice says why other commands refuse to use a cluster. Status may then be that of a stray node.
@@ -54,7 +54,7 @@ func worse(a, b Level) Level {
 type Report struct {
 	Level  Level                 `json:"level"` // the worst of all checks
 	Checks []Check               `json:"checks"`
-	Nodes  []onced.NodeDiagnosis `json:"nodes,omitempty"`
+	Nodes  []admin.NodeDiagnosis `json:"nodes,omitempty"`
 }
 
 // Check is the result for one topic.
@@ -111,14 +111,14 @@ func Examine(f Facts) Report {
 
 // HasNode reports whether there is a diagnosis of a node.
 func (f *Facts) HasNode(clusterID, nodeID string) bool {
-	return slices.ContainsFunc(f.Nodes, func(n onced.NodeDiagnosis) bool { return n.ClusterID == clusterID && n.NodeID == nodeID })
+	return slices.ContainsFunc(f.Nodes, func(n admin.NodeDiagnosis) bool { return n.ClusterID == clusterID && n.NodeID == nodeID })
 }
 
 // AddFindings adds to f.Status what the nodes of its cluster report about themselves. The best-informed node may not
 // reach them, or may run a release that does not pass findings on.
-func (f *Facts) AddFindings(statuses []onced.ClusterStatus) {
+func (f *Facts) AddFindings(statuses []admin.ClusterStatus) {
 	for _, s := range statuses {
-		isNode := func(m onced.Member) bool { return m.ID == s.NodeID }
+		isNode := func(m admin.Member) bool { return m.ID == s.NodeID }
 		from, to := slices.IndexFunc(s.Members, isNode), slices.IndexFunc(f.Status.Members, isNode)
 		if s.ClusterID == f.Status.ClusterID && from >= 0 && to >= 0 {
 			// checkCluster reports each text once.
@@ -141,7 +141,7 @@ func formatMs(ms float64) string {
 }
 
 // electionMs returns a node's election timeout. A node that is just starting reports no settings.
-func electionMs(n onced.NodeDiagnosis) float64 {
+func electionMs(n admin.NodeDiagnosis) float64 {
 	timeout, err := time.ParseDuration(n.Settings["election_timeout"])
 	if err != nil {
 		timeout = 400 * time.Millisecond

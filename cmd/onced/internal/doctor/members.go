@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // checkCluster reports the problems of onced status, except for those that have their own check.
@@ -38,7 +39,7 @@ func (f *Facts) checkCluster(c *Check) {
 		c.Summary = "the members are not known yet"
 	}
 	level := Warning
-	if s.Leader == "" || s.Health == onced.NoMajority {
+	if s.Leader == "" || s.Health == admin.NoMajority {
 		level = Error
 	}
 	for _, m := range s.Members {
@@ -64,7 +65,7 @@ func (f *Facts) checkCluster(c *Check) {
 }
 
 // findingLevels contains the findings after which an operation can run twice.
-var findingLevels = map[onced.FindingKind]Level{onced.FindingLostEntries: Error, onced.FindingCopiedNode: Error}
+var findingLevels = map[admin.FindingKind]Level{admin.FindingLostEntries: Error, admin.FindingCopiedNode: Error}
 
 // checkClusterIDs finds nodes that belong to another cluster or could create one.
 func (f *Facts) checkClusterIDs(c *Check) {
@@ -101,10 +102,10 @@ func (f *Facts) checkClusterIDs(c *Check) {
 }
 
 // members returns the version and the certificates of every node that has reported them, in the status or a diagnosis.
-func (f *Facts) members() (all []onced.NodeDiagnosis) {
+func (f *Facts) members() (all []admin.NodeDiagnosis) {
 	for _, m := range f.Status.Members {
 		if m.Version != "" && !f.HasNode(f.Status.ClusterID, m.ID) {
-			all = append(all, onced.NodeDiagnosis{NodeID: m.ID, Version: m.Version, Certificates: m.Certificates})
+			all = append(all, admin.NodeDiagnosis{NodeID: m.ID, Version: m.Version, Certificates: m.Certificates})
 		}
 	}
 	return append(all, f.Nodes...)

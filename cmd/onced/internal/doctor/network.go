@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 func (f *Facts) checkPorts(c *Check) {
@@ -60,7 +60,7 @@ func (f *Facts) checkPorts(c *Check) {
 // outOfFiles returns the nodes that have reached their limit of open files. To others, they only seem not to respond.
 func (f *Facts) outOfFiles() (ids []string) {
 	for _, n := range f.Nodes {
-		if slices.ContainsFunc(n.Peers, func(p onced.PeerProbe) bool { return strings.Contains(p.Error, "too many open files") }) {
+		if slices.ContainsFunc(n.Peers, func(p admin.PeerProbe) bool { return strings.Contains(p.Error, "too many open files") }) {
 			ids = append(ids, n.NodeID)
 		}
 	}
@@ -115,18 +115,18 @@ const maxOffsetMs = 100
 
 // checkClocks compares each clock with the median, as measured by the node that reaches the most others.
 func (f *Facts) checkClocks(c *Check) {
-	var clocks []onced.PeerProbe
+	var clocks []admin.PeerProbe
 	for _, n := range f.Nodes {
-		reached := slices.DeleteFunc(slices.Clone(n.Peers), func(p onced.PeerProbe) bool { return p.Error != "" })
+		reached := slices.DeleteFunc(slices.Clone(n.Peers), func(p admin.PeerProbe) bool { return p.Error != "" })
 		if len(reached) >= len(clocks) {
-			clocks = append(reached, onced.PeerProbe{ID: n.NodeID})
+			clocks = append(reached, admin.PeerProbe{ID: n.NodeID})
 		}
 	}
 	if len(clocks) < 2 {
 		c.Summary = "a comparison needs two connected nodes"
 		return
 	}
-	slices.SortFunc(clocks, func(a, b onced.PeerProbe) int { return cmp.Compare(a.ClockOffsetMs, b.ClockOffsetMs) })
+	slices.SortFunc(clocks, func(a, b admin.PeerProbe) int { return cmp.Compare(a.ClockOffsetMs, b.ClockOffsetMs) })
 	c.summarize("%d clocks are within %s", len(clocks), formatMs(clocks[len(clocks)-1].ClockOffsetMs-clocks[0].ClockOffsetMs))
 	median := clocks[len(clocks)/2]
 	for _, clock := range clocks {

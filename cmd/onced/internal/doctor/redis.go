@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // checkRedis lists the commands that the Redis ports have refused.
@@ -39,11 +39,11 @@ func (f *Facts) checkRedis(c *Check) {
 
 // refusedOnNodes is the sum of a refused command over the nodes.
 type refusedOnNodes struct {
-	onced.RefusedCommand
+	redistable.RefusedCommand
 	nodes []string
 }
 
-func addRefused(list []refusedOnNodes, command onced.RefusedCommand, node string) []refusedOnNodes {
+func addRefused(list []refusedOnNodes, command redistable.RefusedCommand, node string) []refusedOnNodes {
 	for i := range list {
 		r := &list[i]
 		if r.Tenant == command.Tenant && r.Command == command.Command && r.Reason == command.Reason && r.ScriptSHA1 == command.ScriptSHA1 {

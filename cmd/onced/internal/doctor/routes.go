@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/onced/onced"
-	"github.com/onced/onced/internal/services"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // checkRoutes examines the routes that gateways have announced, both inside the nodes and standalone.
@@ -41,12 +40,12 @@ func (f *Facts) checkRoutes(c *Check) {
 	for _, s := range l.Doubtful() {
 		c.add(Warning, l.ExplainDoubt(s), "")
 	}
-	for _, text := range services.SharedNames(l, func(string) bool { return true }) {
-		c.add(Note, text, services.Cure)
+	for _, text := range routelist.SharedNames(l, func(string) bool { return true }) {
+		c.add(Note, text, routelist.SharedNameCure)
 	}
 	fix := fmt.Sprintf("set service in the gateway block, such as service: payments, with one name for all gateways of a service, and send SIGHUP; "+
-		"that hides no keys, and this warning ends within %.0f seconds", onced.ClaimMemory.Seconds())
-	if routes := unnamed[onced.NodesService]; len(routes) > 0 {
+		"that hides no keys, and this warning ends within %.0f seconds", routelist.ClaimMemory.Seconds())
+	if routes := unnamed[routelist.NodesService]; len(routes) > 0 {
 		c.add(Warning, "the gateways in the nodes do not name their service ("+someOf(routes)+
 			"), so the cluster cannot refuse a standalone gateway of that service whose settings hide live keys", fix)
 	}

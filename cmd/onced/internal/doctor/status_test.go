@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // TestAgreesWithStatus compares the checks that the doctor makes itself, to say more, with those of onced status. It takes
@@ -19,13 +20,13 @@ func TestAgreesWithStatus(t *testing.T) {
 			c.IssuedAt, c.ExpiresAt = onced.InstantOf(f.Now.Add(left-lifetime)), onced.InstantOf(f.Now.Add(left))
 		}
 	}
-	route := func(change func(second *onced.RouteState)) func() { // It has other settings than the first.
+	route := func(change func(second *routelist.RouteState)) func() { // It has other settings than the first.
 		return func() {
-			state := func(id string) onced.RouteState {
-				r := onced.Route{Service: "a", Name: "POST /pay", Match: "POST /pay", Settings: []onced.RouteSetting{{Name: "scope", Value: id}}}
-				return onced.RouteState{Route: r, ID: id, Status: onced.RouteActive, SeenAt: 1, LiveUntil: 2}
+			state := func(id string) routelist.RouteState {
+				r := routelist.Route{Service: "a", Name: "POST /pay", Match: "POST /pay", Settings: []routelist.RouteSetting{{Name: "scope", Value: id}}}
+				return routelist.RouteState{Route: r, ID: id, Status: routelist.RouteActive, SeenAt: 1, LiveUntil: 2}
 			}
-			f.Status.Routes = &onced.RouteList{Now: 1, Routes: []onced.RouteState{state("1"), state("2")}}
+			f.Status.Routes = &routelist.RouteList{Now: 1, Routes: []routelist.RouteState{state("1"), state("2")}}
 			change(&f.Status.Routes.Routes[1])
 		}
 	}
@@ -41,9 +42,9 @@ func TestAgreesWithStatus(t *testing.T) {
 		{"after the renewal of a short certificate", certificate(4*day, day-time.Second), "expires at"},
 		{"expired", certificate(90*day, -time.Second), "expired at"},
 		{"versions", func() { f.Nodes[0].Version, f.Status.Members[0].Version = "v3", "v3" }, "the nodes run different versions"},
-		{"refused reload", route(func(s *onced.RouteState) { s.Status, s.RefusedAt = onced.RouteWaiting, 1 }), "a reload was refused"},
-		{"refused route", route(func(s *onced.RouteState) { s.Status, s.RefusedAt, s.InUse = onced.RouteWaiting, 1, true }), "responds with 503"},
-		{"doubtful route", route(func(s *onced.RouteState) { s.Service, s.SeenAt = "", -1e6 }), "runs with other settings"},
+		{"refused reload", route(func(s *routelist.RouteState) { s.Status, s.RefusedAt = routelist.RouteWaiting, 1 }), "a reload was refused"},
+		{"refused route", route(func(s *routelist.RouteState) { s.Status, s.RefusedAt, s.InUse = routelist.RouteWaiting, 1, true }), "responds with 503"},
+		{"doubtful route", route(func(s *routelist.RouteState) { s.Service, s.SeenAt = "", -1e6 }), "runs with other settings"},
 	} {
 		f = healthy()
 		tc.change()

@@ -7,7 +7,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file compares the secrets and the certificate authorities that the members of a cluster accept, and says how far a
@@ -22,12 +22,12 @@ type TrustSummary struct {
 
 // group contains members with the same trust.
 type group struct {
-	onced.Trust
+	admin.Trust
 	names []string
 }
 
 // SummarizeTrust returns false if no member reports a secret or an authority.
-func SummarizeTrust(members []onced.Member) (TrustSummary, bool) {
+func SummarizeTrust(members []admin.Member) (TrustSummary, bool) {
 	var groups []group
 	var unknown []string
 	for _, m := range members {
@@ -54,7 +54,7 @@ func SummarizeTrust(members []onced.Member) (TrustSummary, bool) {
 		parts = append(parts, "unknown for "+trustSeries(unknown))
 	}
 	s := TrustSummary{Title: "cluster authority", Text: strings.Join(parts, "; ")}
-	if groups[0].Setting == onced.TrustSecret {
+	if groups[0].Setting == admin.TrustSecret {
 		s.Title = "cluster secret"
 	}
 	s.Next = next(groups, unknown)
@@ -80,11 +80,11 @@ func next(groups []group, unknown []string) string {
 		return !slices.Equal(slices.Sorted(slices.Values(g.Accepts)), slices.Sorted(slices.Values(first.Accepts)))
 	})
 	switch {
-	case otherFile || len(groups) > 1 && first.Setting == onced.TrustSecret:
+	case otherFile || len(groups) > 1 && first.Setting == admin.TrustSecret:
 		return "copy the same " + first.Setting + " to all nodes, and send SIGHUP"
 	case len(groups) > 1:
 		return "give all nodes a certificate from the new authority, and send SIGHUP"
-	case first.Setting != onced.TrustSecret || len(first.Accepts) == 1: // A file can have several authorities for good.
+	case first.Setting != admin.TrustSecret || len(first.Accepts) == 1: // A file can have several authorities for good.
 		return ""
 	case len(unknown) > 0:
 		return "start or upgrade " + trustSeries(unknown) + " with the same " + first.Setting
@@ -93,7 +93,7 @@ func next(groups []group, unknown []string) string {
 }
 
 // LackingTrust returns the names of the members that are not known to accept a secret or an authority.
-func LackingTrust(members []onced.Member, id string) (names []string) {
+func LackingTrust(members []admin.Member, id string) (names []string) {
 	for _, m := range members {
 		if m.Trust == nil || !slices.Contains(m.Trust.Accepts, id) {
 			names = append(names, m.ID)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -42,14 +43,14 @@ func (f Format) isMarker(text string) bool {
 }
 
 // item returns an item with only a state and a response. status and value are nil if the source has none.
-func (f Format) item(status, value []byte) (onced.Item, error) {
+func (f Format) item(status, value []byte) (admin.Item, error) {
 	switch response, err := f.response(strings.TrimSpace(string(status)), value); {
 	case err != nil && f.UnreadableAsUnknown:
-		return onced.Item{State: onced.StateUnknown, UnknownReason: "the import could not read the stored response"}, nil
+		return admin.Item{State: onced.StateUnknown, UnknownReason: "the import could not read the stored response"}, nil
 	case err != nil || response == nil:
-		return onced.Item{State: onced.StateUnknown}, err
+		return admin.Item{State: onced.StateUnknown}, err
 	default:
-		return onced.Item{State: onced.StateCompleted, Response: response}, nil
+		return admin.Item{State: onced.StateCompleted, Response: response}, nil
 	}
 }
 

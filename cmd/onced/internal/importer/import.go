@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
-// Cluster is the part of onced.Transfer that an import needs.
+// Cluster is the part of admin.Transfer that an import needs.
 type Cluster interface {
-	Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error)
+	Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error)
 }
 
 // Counts contains the number of entries by their result.
@@ -103,7 +104,7 @@ func (i *Import) importPage(ctx context.Context, page Page) error {
 }
 
 // expired reports whether a cluster would find that the item has expired. Unknown records never expire.
-func expired(item onced.Item) bool {
+func expired(item admin.Item) bool {
 	canExpire := item.ExpiresAt != 0 && (item.State != onced.StateUnknown || item.Value != nil)
 	return canExpire && time.Since(item.ExpiresAt.Time()) >= item.Tombstone
 }
@@ -113,11 +114,11 @@ func (i *Import) send(ctx context.Context, entries []Entry) error {
 	if i.Cluster == nil || len(entries) == 0 {
 		return nil
 	}
-	items := make([]onced.Item, len(entries))
+	items := make([]admin.Item, len(entries))
 	for n, e := range entries {
 		items[n] = e.Item
 	}
-	outcomes, err := i.Cluster.Import(ctx, onced.ImportRequest{Items: items})
+	outcomes, err := i.Cluster.Import(ctx, admin.ImportRequest{Items: items})
 	switch code := onced.CodeOf(err); {
 	case err == nil:
 		for n, outcome := range outcomes {
@@ -136,23 +137,23 @@ func (i *Import) send(ctx context.Context, entries []Entry) error {
 	return i.send(ctx, entries[len(entries)/2:])
 }
 
-func (i *Import) count(e Entry, outcome onced.ImportOutcome) {
+func (i *Import) count(e Entry, outcome admin.ImportOutcome) {
 	switch outcome {
-	case onced.ImportAdded:
+	case admin.ImportAdded:
 		i.State.Added++
-	case onced.ImportUpdated:
+	case admin.ImportUpdated:
 		i.State.Updated++
-	case onced.ImportPresent:
+	case admin.ImportPresent:
 		i.State.Present++
-	case onced.ImportExpired:
+	case admin.ImportExpired:
 		i.State.Expired++
-	case onced.ImportConflict:
+	case admin.ImportConflict:
 		if e.Item.Value != nil {
 			i.fail(e, errValueConflict)
 		} else {
 			i.fail(e, ErrConflict)
 		}
-	case onced.ImportOverQuota:
+	case admin.ImportOverQuota:
 		i.fail(e, errQuota)
 	}
 }

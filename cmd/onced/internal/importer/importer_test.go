@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/admin"
 )
 
 func TestPattern(t *testing.T) {
@@ -119,7 +120,7 @@ func TestTarget(t *testing.T) {
 		{Target{Gateway: gateway}, "/orders/:id", "has a placeholder"},
 		{Target{Gateway: gateway}, "/search", "--skip-unprotected"},
 	} {
-		e := Entry{Item: onced.Item{Response: &onced.Response{Status: 201}}}
+		e := Entry{Item: admin.Item{Response: &onced.Response{Status: 201}}}
 		err := c.target.place(&e, Request{Method: "POST", Path: c.path, Key: "k"}, nil)
 		if got := fmt.Sprint(e.Item.Retention, e.Item.Tombstone, err); !strings.Contains(got, c.want) {
 			t.Errorf("%q: got %s, want %s", c.path, got, c.want)

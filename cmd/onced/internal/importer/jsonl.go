@@ -11,6 +11,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -22,7 +24,7 @@ type JSONL struct {
 	*File
 	Tenant string // for lines that have none
 
-	Routes []onced.RouteState // receives those of an export
+	Routes []routelist.RouteState // receives those of an export
 
 	begun bool // the first line with content has been read
 }
@@ -66,13 +68,13 @@ func checkFirstLine(line []byte) error {
 	return checkPacked(line)
 }
 
-func (j *JSONL) item(line []byte) (onced.Item, error) {
+func (j *JSONL) item(line []byte) (admin.Item, error) {
 	if line[0] != '{' {
-		return onced.Item{}, errors.New("the line is not a JSON object; for a row of a table, use onced import csv")
+		return admin.Item{}, errors.New("the line is not a JSON object; for a row of a table, use onced import csv")
 	}
 	// Decoding copies a text several times, so only escapes may make a line longer than other entries.
 	if size := len(line) - 5*bytes.Count(line, []byte(`\u`)); config.Bytes(size) > maxStoredBytes {
-		return onced.Item{}, fmt.Errorf("it has about %d bytes; no node accepts more than %s", size, config.MaxBodyBytes)
+		return admin.Item{}, fmt.Errorf("it has about %d bytes; no node accepts more than %s", size, config.MaxBodyBytes)
 	}
 	item, routes, err := wire.DecodeLine(withoutComment(line))
 	j.Routes = append(j.Routes, routes...)

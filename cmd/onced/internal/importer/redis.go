@@ -18,7 +18,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // Redis is the Source for the strings in a database of Redis. Its positions are cursors of SCAN, which returns every key
@@ -30,7 +31,7 @@ type Redis struct {
 	Format  Format
 	// PortTenant is set to copy the keys unchanged to this tenant's values at the Redis port, instead of to Target.
 	PortTenant string
-	Markers    marker.List // of the Redis port, in addition to those of Format and of known libraries
+	Markers    redistable.MarkerList // of the Redis port, in addition to those of Format and of known libraries
 	TLS        RedisTLS
 
 	conn     redis.Conn
@@ -127,7 +128,7 @@ type sizedKey struct {
 
 // scan returns the next keys, and the cursor after them.
 func (r *Redis) scan(position string) (keys []sizedKey, cursor uint64, err error) {
-	const count = onced.MaxImportItems * 9 / 10 // Redis returns a few more.
+	const count = admin.MaxImportItems * 9 / 10 // Redis returns a few more.
 	reply, err := redis.Values(r.conn.Do("SCAN", position, "MATCH", r.Match, "COUNT", count))
 	if err != nil {
 		return nil, 0, err
@@ -225,8 +226,8 @@ func (r *Redis) convert(e *Entry, key string, value []byte, ttl time.Duration) e
 	item := &e.Item
 	if r.PortTenant != "" {
 		id := onced.ID{Tenant: r.PortTenant, Scope: r.database, Key: onced.Key(key)}
-		*item = onced.Item{ID: id, State: onced.StateCompleted, Value: new(string(value)), Retention: ttl}
-		if _, ok := r.Markers.Find(value); ok || r.Format.isMarker(*item.Value) || marker.IsOfLibrary(key, value) {
+		*item = admin.Item{ID: id, State: onced.StateCompleted, Value: new(string(value)), Retention: ttl}
+		if _, ok := r.Markers.Find(value); ok || r.Format.isMarker(*item.Value) || redistable.IsOfLibrary(key, value) {
 			item.State = onced.StateUnknown
 		}
 		return nil

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Source contains the entries to import.
@@ -32,7 +32,7 @@ type Page struct {
 // Entry is a Redis key, a row, or a line.
 type Entry struct {
 	Name string // identifies the entry in messages
-	Item onced.Item
+	Item admin.Item
 	Err  error // why the entry has no item
 
 	Unguarded []Unguarded // the routes whose guards should count the item, but cannot
@@ -50,14 +50,14 @@ func (p *Page) add(e Entry) {
 		e.Err = validate(e.Item)
 	}
 	if e.Err != nil {
-		e.Item = onced.Item{}
+		e.Item = admin.Item{}
 		p.size += len(e.Name) + len(e.Err.Error())
 	}
 	p.Entries = append(p.Entries, e)
 	p.size += e.Item.Size()
 }
 
-func validate(item onced.Item) error {
+func validate(item admin.Item) error {
 	if size := config.Bytes(item.BodySize()); size > config.MaxBodyBytes {
 		return fmt.Errorf("it has %d bytes; no node accepts more than %s", item.BodySize(), config.MaxBodyBytes)
 	}
@@ -67,7 +67,7 @@ func validate(item onced.Item) error {
 // quoteName returns the name of an entry that is identified by its key.
 func quoteName(key string) string { return fmt.Sprintf("%.400q", key) }
 
-func (p *Page) full() bool { return len(p.Entries) >= onced.MaxImportItems || p.size >= batchBytes }
+func (p *Page) full() bool { return len(p.Entries) >= admin.MaxImportItems || p.size >= batchBytes }
 
 // parseURL parses the URL of a source. Its error does not contain the URL, because that can contain a password.
 func parseURL(text string, schemes ...string) (*url.URL, error) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -59,7 +60,7 @@ func (t *Table) convert(e *Entry, r row) (err error) {
 	}
 	for column := range r {
 		if label, ok := strings.CutPrefix(column, labelPrefix); ok {
-			if err := onced.CheckStoredText("label "+label, strings.TrimSpace(r.text(column))); err != nil {
+			if err := admin.CheckStoredText("label "+label, strings.TrimSpace(r.text(column))); err != nil {
 				return err
 			}
 		}

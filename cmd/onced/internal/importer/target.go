@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 )
@@ -62,7 +63,7 @@ func (t Target) place(e *Entry, r Request, columns row) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := onced.CheckStoredRequest(item.Request); err != nil {
+	if err := admin.CheckStoredRequest(item.Request); err != nil {
 		return fmt.Errorf("%s; provide the path that the client sent, or none", onced.AsProblem(err).Detail)
 	}
 	item.Retention = cmp.Or(t.Retention, item.Retention)
@@ -78,8 +79,8 @@ func checkMethod(method string) error {
 	return protect.CheckMethod(method[:min(len(method), maxLength)])
 }
 
-func placeInMiddleware(item *onced.Item, r Request) (err error) {
-	if err := cmp.Or(onced.CheckStoredText("account", r.Account), onced.CheckStoredText("scope", r.Scope)); err != nil {
+func placeInMiddleware(item *admin.Item, r Request) (err error) {
+	if err := cmp.Or(admin.CheckStoredText("account", r.Account), admin.CheckStoredText("scope", r.Scope)); err != nil {
 		return err
 	}
 	item.Tenant, item.Scope = onced.TenantOf(r.Account), r.Scope
@@ -101,7 +102,7 @@ func keyOfFunction(id string) (onced.Key, error) {
 	case stored.IsDerived(onced.Key(id)):
 		return "", errors.New("the key could be an ID, or already derived from one; derive it yourself, and use onced import jsonl")
 	}
-	return stored.PlainID(id), onced.CheckStoredText("key", id)
+	return stored.PlainID(id), admin.CheckStoredText("key", id)
 }
 
 func (t Target) placeInGateway(e *Entry, r Request, columns row) error {
@@ -128,7 +129,7 @@ func (t Target) placeInGateway(e *Entry, r Request, columns row) error {
 	if a := t.Gateway.Account; !a.FromToken() && !a.Source.InBody() { // A header has no outer spaces, but a claim or a field can.
 		r.Account = strings.Trim(r.Account, " \t")
 	}
-	if err := onced.CheckStoredText("account", r.Account); err != nil && !t.Gateway.Account.Single() {
+	if err := admin.CheckStoredText("account", r.Account); err != nil && !t.Gateway.Account.Single() {
 		return err
 	}
 	if item.Tenant, err = t.Gateway.Account.TenantOf(r.Account); err != nil {

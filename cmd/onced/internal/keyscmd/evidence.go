@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file finds out for which time a report proves that an operation without a row did not run. That time lies between
@@ -45,7 +45,7 @@ type datedRow struct {
 
 // isComparable reports whether a record is a completed operation of the same kind as the selected ones.
 func (p *report) isComparable(r onced.Record) bool {
-	if len(p.selected) == 0 || r.State != onced.StateCompleted || r.Declined || incident.MayBeOlder(r) {
+	if len(p.selected) == 0 || r.State != onced.StateCompleted || r.Declined || admin.MayBeOlder(r) {
 		return false
 	}
 	return routeOf(r) == routeOf(p.selected[0]) && p.selectsName(r)

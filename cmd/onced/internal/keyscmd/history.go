@@ -9,13 +9,14 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
 // This file prints the attempts and the steps of a key.
 
 // fullHistory returns the history of a key. Its decisions are followed by those about the key's steps.
-func fullHistory(ctx context.Context, k cli.KeyClient, id onced.ID) (onced.KeyHistory, error) {
+func fullHistory(ctx context.Context, k cli.KeyClient, id onced.ID) (admin.KeyHistory, error) {
 	h, err := k.KeyHistory(ctx, id)
 	for _, step := range h.Steps {
 		if slices.ContainsFunc(step.Attempts, func(a onced.Attempt) bool { return a.SettledBy == onced.ByOperator }) {
@@ -27,10 +28,10 @@ func fullHistory(ctx context.Context, k cli.KeyClient, id onced.ID) (onced.KeyHi
 }
 
 // hasHistory reports whether h was read from the cluster.
-func hasHistory(h onced.KeyHistory) bool { return h.Replays.Since != 0 }
+func hasHistory(h admin.KeyHistory) bool { return h.Replays.Since != 0 }
 
 // recordJSON returns a record in the format of the API, with the member "history" if the history was read.
-func recordJSON(r onced.Record, h onced.KeyHistory) []byte {
+func recordJSON(r onced.Record, h admin.KeyHistory) []byte {
 	record := wire.EncodeRecord(r)
 	if !hasHistory(h) {
 		return record
@@ -51,11 +52,11 @@ type historyTable struct {
 	w   io.Writer
 	now time.Time
 	// decisions are those that no attempt has shown yet.
-	decisions []onced.Decision
+	decisions []admin.Decision
 }
 
 // printHistory prints the attempts of a record, its steps, and the remaining decisions.
-func printHistory(w io.Writer, r onced.Record, h onced.KeyHistory, now time.Time) {
+func printHistory(w io.Writer, r onced.Record, h admin.KeyHistory, now time.Time) {
 	t := historyTable{w, now, slices.Clone(h.Decisions)}
 	attempts := r.Attempts
 	if r.State == onced.StateAbsent {
@@ -123,7 +124,7 @@ func (t *historyTable) attemptLines(id onced.ID, a onced.Attempt, hasSteps bool)
 	if a.SettledBy == "" {
 		return lines, nil
 	}
-	i := slices.IndexFunc(t.decisions, func(d onced.Decision) bool { return d.Key == id.Key && d.At == a.SettledAt })
+	i := slices.IndexFunc(t.decisions, func(d admin.Decision) bool { return d.Key == id.Key && d.At == a.SettledAt })
 	if a.SettledBy != onced.ByOperator || i < 0 {
 		return append(lines, settlementText(a)+" "+formatInstant(a.SettledAt, t.now)), nil
 	}
@@ -132,8 +133,8 @@ func (t *historyTable) attemptLines(id onced.ID, a onced.Attempt, hasSteps bool)
 	return lines, decision
 }
 
-func (t *historyTable) decisionLine(d onced.Decision) string {
-	if d.Action == onced.DecisionAllowed {
+func (t *historyTable) decisionLine(d admin.Decision) string {
+	if d.Action == admin.DecisionAllowed {
 		d.Action = "another operation allowed"
 	}
 	return fmt.Sprintf("%s by %s %s: %s", d.Action, cli.Printable(d.Who), formatInstant(d.At, t.now), cli.Printable(d.Reason))
@@ -158,7 +159,7 @@ func settlementText(a onced.Attempt) string {
 }
 
 // stepState returns the state of a step in words.
-func stepState(step onced.StepHistory, now time.Time) string {
+func stepState(step admin.StepHistory, now time.Time) string {
 	earlier := step.Attempts[:max(len(step.Attempts)-1, 0)]
 	switch r := step.Record; {
 	case r.State == onced.StateAbsent:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -133,7 +134,7 @@ func (c *keysGet) showStep(ctx context.Context, a *cli.App, k cli.KeyClient, sea
 func (c *keysGet) show(ctx context.Context, a *cli.App, k cli.KeyClient, id onced.ID) (decided bool, err error) {
 	record, err := k.Get(ctx, onced.GetRequest{ID: id, Wait: c.Wait, Stale: c.Stale})
 	missing := onced.CodeOf(err) == onced.CodeKeyNotFound
-	var history onced.KeyHistory
+	var history admin.KeyHistory
 	if (err == nil || missing) && !c.Stale {
 		history, _ = fullHistory(ctx, k, id) // The record is useful without it.
 	}
@@ -190,7 +191,7 @@ func (c *keysForget) Run(a *cli.App, parsed *kong.Context) error {
 			return suggestFlag(err)
 		}
 		noteOpenedGuard(a.Stderr, record, "has opened")
-		return printRecord(a, &c.ClusterFlags, onced.Record{ID: id, State: onced.StateAbsent}, onced.KeyHistory{})
+		return printRecord(a, &c.ClusterFlags, onced.Record{ID: id, State: onced.StateAbsent}, admin.KeyHistory{})
 	})
 }
 

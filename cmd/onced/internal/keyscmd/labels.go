@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 )
 
 // This file finds operations by a label or an account, and lists them in the order of their start.
@@ -108,7 +109,7 @@ func (l *recordList) printOperations(records []onced.Record, value string) error
 	sortByStart(records)
 	canCompare := slices.ContainsFunc(records, func(r onced.Record) bool { return r.Fingerprint != "" }) // The role support gets none.
 	if value != "" && canCompare {
-		onced.MarkRepeats(records, value) // A node compares only the records of one page.
+		admin.MarkRepeats(records, value) // A node compares only the records of one page.
 	}
 	if l.json || len(records) == 0 {
 		return l.print(records)

@@ -13,13 +13,13 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/wire"
 )
 
 // printRecord prints a record and its history as a table or as JSON.
-func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHistory) error {
+func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHistory) error {
 	if r.OrderStatus == onced.OrderPaid { // Its response is only a placeholder.
 		r.Response = nil
 	}
@@ -115,7 +115,7 @@ func stateName(r onced.Record) string {
 }
 
 // replaySummary returns how often a response was replayed, and since when the nodes have counted.
-func replaySummary(r onced.Replays, now time.Time) string {
+func replaySummary(r admin.Replays, now time.Time) string {
 	text := fmt.Sprintf("%d since %s", r.Count, formatInstant(r.Since, now))
 	if r.Count > 0 {
 		text += ", the last one " + relative(r.LastAt, now)
@@ -136,7 +136,7 @@ func nextStep(r onced.Record, now time.Time) string {
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
 	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid && !r.Declined:
-		return "a retry gets guard_already_done, and does not run; " + incident.UnconfirmedAdvice
+		return "a retry gets guard_already_done, and does not run; " + admin.UnconfirmedAdvice
 	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid:
 		return "a retry gets guard_already_done, and does not run"
 	case r.State == onced.StateCompleted && r.ErasedAt != 0:
@@ -158,9 +158,9 @@ func nextStep(r onced.Record, now time.Time) string {
 		return "wait for the next attempt to pay the order, or " + settle
 	case followsOrder(r) && r.Lookup == nil: // Nothing looks an order up in the background.
 		return settle
-	case r.Service != "" && r.GapQuietAt == 0 && !onced.StaysUnknown(r.UnknownSince(), now): // a gateway ran the operation
+	case r.Service != "" && r.GapQuietAt == 0 && !admin.StaysUnknown(r.UnknownSince(), now): // a gateway ran the operation
 		return "wait a few minutes if the route has a lookup; otherwise, " + settle
-	case r.Lookup != nil && r.Lookup.Name != "" && (r.GapQuietAt == 0 || r.Lookup.ByAccount) && !onced.StaysUnknown(r.UnknownSince(), now):
+	case r.Lookup != nil && r.Lookup.Name != "" && (r.GapQuietAt == 0 || r.Lookup.ByAccount) && !admin.StaysUnknown(r.UnknownSince(), now):
 		return "wait a few minutes for the service's lookup; if that does not settle it, " + settle
 	case !hasTimeLimit(r):
 		return "make sure that no process is still running the operation, then " + settle
@@ -348,7 +348,7 @@ func since(r onced.Record, now time.Time) string {
 		return ""
 	case onced.StateUnknown:
 		if at = r.UnknownSince(); r.Operation != nil {
-			at = incident.Since(r)
+			at = admin.UnknownSince(r)
 		}
 	case onced.StateCompleted:
 		at = r.CompletedAt

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 )
 
 // TestUnknownRecord verifies that a key is not released while its operation may still be running, and that a gateway
@@ -27,7 +28,7 @@ func TestUnknownRecord(t *testing.T) {
 		err := printRecord(&cli.App{Stdout: &b}, new(cli.ClusterFlags), onced.Record{
 			State: onced.StateUnknown, Service: "s", Lease: 30 * time.Second, LeaseExpiresAt: unknown.Add(25 * time.Second),
 			Timeout: 30 * time.Second, ProbeAfter: 30 * time.Second, ReportedUnknownAt: unknown,
-		}, onced.KeyHistory{})
+		}, admin.KeyHistory{})
 		if got := b.String(); err != nil || !strings.Contains(got, tc.want) || strings.Contains(got, "lease") {
 			t.Errorf("after %s: %v, want %q in\n%s", tc.since, err, tc.want, got)
 		}
@@ -99,7 +100,7 @@ func TestAdviceForALostResult(t *testing.T) {
 		"NAME":   {ID: id, State: onced.StateUnknown, Unfinished: true, Operation: &onced.Progress{}, UnknownReason: "its result was not kept"},
 	} {
 		var b strings.Builder
-		err := printRecord(&cli.App{Stdout: &b}, new(cli.ClusterFlags), r, onced.KeyHistory{})
+		err := printRecord(&cli.App{Stdout: &b}, new(cli.ClusterFlags), r, admin.KeyHistory{})
 		if want := "onced keys resolve --tenant=ann k --step=" + step + " --outcome completed --result"; err != nil || !strings.Contains(b.String(), want) {
 			t.Errorf("%v, want %q in\n%s", err, want, &b)
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -78,7 +78,7 @@ func (p *report) doubt(r onced.Record) string {
 		return "they lack a label of --by"
 	case len(p.routes) > 0 && !p.routes[r.Service+r.Route]: // After the retention, no row may have a key.
 		return "no successful row belongs to their route"
-	case r.CreatedAt < p.start, incident.MayBeOlder(r):
+	case r.CreatedAt < p.start, admin.MayBeOlder(r):
 		return "they may have run before the report begins"
 	case !hasTimeLimit(r) && p.OlderThan <= 0:
 		return "they have no time limit; set --older-than to how late a charge can arrive"

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/terminal"
 )
@@ -142,7 +143,7 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 		if err != nil {
 			return suggestFlag(err)
 		}
-		return printRecord(a, &c.ClusterFlags, record, onced.KeyHistory{})
+		return printRecord(a, &c.ClusterFlags, record, admin.KeyHistory{})
 	})
 }
 

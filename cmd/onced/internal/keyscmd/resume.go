@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 )
 
 type keysResume struct {
@@ -112,9 +112,9 @@ func stopReason(r onced.Record) onced.StopReason {
 }
 
 // printNamedAdvice prints how an interrupted named operation goes on, and the command that it needs.
-func printNamedAdvice(row func(name, value string), r onced.Record, h onced.KeyHistory, now time.Time) {
+func printNamedAdvice(row func(name, value string), r onced.Record, h admin.KeyHistory, now time.Time) {
 	stopped := r.Operation.Stopped
-	row("next", cli.OneLine(incident.Advice(stopped)))
+	row("next", cli.OneLine(admin.UnknownAdvice(stopped)))
 	if strings.Contains(r.UnknownReason, "result was not kept") { // All clients say so. The history has no responses.
 		row("", lostResultAdvice(r.ID, "NAME"))
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
@@ -38,13 +39,13 @@ type keySearch struct {
 	matches     []onced.Record // without responses
 	more        bool           // there can be more matches
 	elsewhere   bool           // the matches are not in the tenant and scope of the command
-	hashedScope string         // see onced.SearchResult
+	hashedScope string         // see admin.SearchResult
 }
 
 // search returns a search for the argument, or an error if it can be neither a key nor an ID.
 func (k *keyArgument) search(flags *cli.ClusterFlags, a *cli.App, parsed *kong.Context) (*keySearch, error) {
 	exact, invalid := k.id(flags.Tenant)
-	if invalid != nil && (onced.CheckSearchID(k.Key) != nil || onced.CheckScope(k.Scope) != nil) {
+	if invalid != nil && (admin.CheckSearchID(k.Key) != nil || onced.CheckScope(k.Scope) != nil) {
 		return nil, invalid
 	}
 	return &keySearch{keyArgument: *k, flags: flags, app: a, parsed: parsed, exact: exact, invalid: invalid}, nil
@@ -92,7 +93,7 @@ func (s *keySearch) find(ctx context.Context, scope *string, allTenants bool) er
 	}
 	nodes, err := flags.NodeAPIs()
 	for err == nil {
-		var page onced.SearchResult
+		var page admin.SearchResult
 		if page, err = searchPage(ctx, nodes, query); err != nil {
 			break
 		}
@@ -110,7 +111,7 @@ func (s *keySearch) find(ctx context.Context, scope *string, allTenants bool) er
 }
 
 // searchPage returns a page from the first node that can search.
-func searchPage(ctx context.Context, nodes []cli.NodeAPI, query url.Values) (page onced.SearchResult, err error) {
+func searchPage(ctx context.Context, nodes []cli.NodeAPI, query url.Values) (page admin.SearchResult, err error) {
 	for _, node := range nodes {
 		var body json.RawMessage
 		if err = node.CallWithin(ctx, cli.KeyTimeout, http.MethodGet, "/v1/search?"+query.Encode(), nil, &body); err == nil {
@@ -129,7 +130,7 @@ func (s *keySearch) findDecided(ctx context.Context, k cli.KeyClient) {
 	if k.Limits().NoDecisions {
 		return
 	}
-	page, _ := k.ListDecisions(ctx, onced.ListDecisionsRequest{AllTenants: !k.Limits().OneTenant, Limit: onced.MaxListLimit})
+	page, _ := k.ListDecisions(ctx, admin.ListDecisionsRequest{AllTenants: !k.Limits().OneTenant, Limit: onced.MaxListLimit})
 	matcher := stored.NewIDMatcher(s.Key)
 	for _, d := range page.Decisions {
 		listed := slices.ContainsFunc(s.matches, func(r onced.Record) bool { return r.ID == d.ID })

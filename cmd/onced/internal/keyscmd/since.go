@@ -10,7 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -18,7 +18,7 @@ import (
 // a lookup, or a late report can move the time at which its outcome became unknown.
 
 // groupFlag is the value of --group.
-type groupFlag = incident.Selector
+type groupFlag = admin.GroupSelector
 
 // sinceFlag is the value of --since, or 0.
 type sinceFlag struct{ at onced.Instant }
@@ -48,7 +48,7 @@ func (s *sinceFlag) leaveOutEarlier(w io.Writer, records []onced.Record) []onced
 	}
 	all := len(records)
 	records = slices.DeleteFunc(records, func(r onced.Record) bool {
-		return r.CreatedAt < s.at || incident.MayBeOlder(r)
+		return r.CreatedAt < s.at || admin.MayBeOlder(r)
 	})
 	if n := all - len(records); n > 0 {
 		fmt.Fprintf(w, "skipped %s from before %s, from an import, or from a gap\n",
@@ -68,7 +68,7 @@ func printSummary(w io.Writer, records []onced.Record) {
 		}
 		return formatInstant(at, time.Now())
 	}
-	var groups incident.Groups
+	var groups admin.UnknownGroups
 	for _, r := range records {
 		groups.Add(r)
 	}

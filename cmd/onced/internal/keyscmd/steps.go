@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -54,17 +55,17 @@ func keyCommand(verb string, id onced.ID, flags string) string {
 }
 
 // blockingStep returns a step that must be settled, or must end, before its operation can be completed.
-func blockingStep(steps []onced.StepHistory) (onced.StepHistory, bool) {
+func blockingStep(steps []admin.StepHistory) (admin.StepHistory, bool) {
 	for _, state := range []onced.State{onced.StateUnknown, onced.StateInProgress} {
-		if i := slices.IndexFunc(steps, func(s onced.StepHistory) bool { return s.Record.State == state && s.Record.OnLapse == onced.Hold }); i >= 0 {
+		if i := slices.IndexFunc(steps, func(s admin.StepHistory) bool { return s.Record.State == state && s.Record.OnLapse == onced.Hold }); i >= 0 {
 			return steps[i], true
 		}
 	}
-	return onced.StepHistory{}, false
+	return admin.StepHistory{}, false
 }
 
 // unfinishedAdvice returns what the operator should do about an unfinished operation.
-func unfinishedAdvice(r onced.Record, h onced.KeyHistory, now time.Time) string {
+func unfinishedAdvice(r onced.Record, h admin.KeyHistory, now time.Time) string {
 	step, blocked := blockingStep(h.Steps)
 	switch {
 	case !hasHistory(h):

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // TestErasure verifies that waiting events and notes lose the content of an erased record, and are still delivered.
@@ -19,7 +20,7 @@ func TestErasure(t *testing.T) {
 		f.resolve(id("erased"), nil)
 		f.setReceiver(nil)
 		for _, e := range f.want(lastRetry+soon, "unknown erased", "unknown kept", "settled erased not_executed operator ops checked") {
-			if isErased := e.Data.Request == "" && e.Data.Reason == onced.ErasedReason; isErased != (e.Data.Key == "erased") {
+			if isErased := e.Data.Request == "" && e.Data.Reason == stored.ErasedReason; isErased != (e.Data.Key == "erased") {
 				t.Errorf("got %+v", e)
 			}
 		}

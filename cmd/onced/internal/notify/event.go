@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // The last words of the types and IDs of events.
@@ -75,6 +76,6 @@ func predecessor(id string) string {
 }
 
 // eventItem returns the record that puts an event into the outbox.
-func eventItem(kind string, at onced.Instant, data eventData, labels []onced.Header) onced.Item {
+func eventItem(kind string, at onced.Instant, data eventData, labels []onced.Header) admin.Item {
 	return item(outboxPrefix+eventID(data.Incident, kind), event{Type: "outcome." + kind, Timestamp: at, Data: data}, labels...)
 }

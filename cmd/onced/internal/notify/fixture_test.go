@@ -20,6 +20,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -215,7 +216,7 @@ func (f *fixture) list(r onced.ListRequest) []onced.Record {
 // finding returns the text of the notifier's finding, or "".
 func (f *fixture) finding() string {
 	for _, finding := range f.Status(f.ctx).Members[0].Findings {
-		if finding.Kind == onced.FindingNotifications {
+		if finding.Kind == admin.FindingNotifications {
 			return finding.Text
 		}
 	}

@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/stored"
 )
 
 func TestBodies(t *testing.T) {
@@ -132,7 +135,7 @@ func (f *fixture) resume(key string) onced.ReserveResult {
 func (f *fixture) step(op onced.ReserveResult, name string, onLapse onced.OnLapse) onced.Record {
 	f.t.Helper()
 	return f.reserve(onced.ReserveRequest{
-		ID: onced.ID{Tenant: "acme", Scope: onced.StepScope, Key: onced.StepKey(op.StepSeed, name)}, OnLapse: onLapse,
+		ID: onced.ID{Tenant: "acme", Scope: onced.StepScope, Key: stored.StepKey(op.StepSeed, name)}, OnLapse: onLapse,
 		Step: &onced.Step{Name: name, Key: op.Record.Key, Token: op.Record.Token},
 	}).Record
 }
@@ -178,17 +181,17 @@ func TestSteps(t *testing.T) {
 
 func TestMarkers(t *testing.T) {
 	inVirtualTime(t, func(f *fixture) {
-		long := strings.Repeat("k", onced.MaxValueKeyBytes)
+		long := strings.Repeat("k", redistable.MaxValueKeyBytes)
 		for _, key := range []string{"idem 1", "idem 12", "", long} {
-			write := onced.ValueWrite{Key: key, Action: onced.SetValue, Data: []byte("?"), LeaseMs: 1000, Expiry: onced.ExpiryTime{AfterMs: 30_000}}
-			_, err := f.WriteValues(f.ctx, onced.WriteValuesRequest{Tenant: "acme", Scope: "0", Writes: []onced.ValueWrite{write}})
+			write := redistable.ValueWrite{Key: key, Action: redistable.SetValue, Data: []byte("?"), LeaseMs: 1000, Expiry: redistable.ExpiryTime{AfterMs: 30_000}}
+			_, err := f.WriteValues(f.ctx, redistable.WriteValuesRequest{Tenant: "acme", Scope: "0", Writes: []redistable.ValueWrite{write}})
 			f.must(err)
 		}
 		f.want(after+soon, "unknown idem%201", "unknown idem%2012", "unknown", "unknown "+long)
 		markers, err := f.ListMarkers(f.ctx, onced.ListRequest{Tenant: "acme"})
 		f.must(err)
 		first := markers.Records[1]
-		f.must(f.ResolveMarker(f.ctx, onced.ResolveMarkerRequest{ID: first.ID, Token: first.Token, Who: "ops"}))
+		f.must(f.ResolveMarker(f.ctx, redistable.ResolveMarkerRequest{ID: first.ID, Token: first.Token, Who: "ops"}))
 		f.want(soon, "settled idem%201 not_executed operator ops")
 		f.want(2*after, "settled idem%2012 gone", "settled gone", "settled "+long+" gone")
 	})
@@ -206,7 +209,7 @@ func TestNotesAreInvisible(t *testing.T) {
 		if own := f.list(onced.ListRequest{Tenant: "acme"}); len(own) != 1 {
 			t.Errorf("the tenant has %d records, want 1", len(own))
 		}
-		if page, err := f.ListDecisions(f.ctx, onced.ListDecisionsRequest{AllTenants: true}); err != nil || len(page.Decisions) > 0 {
+		if page, err := f.ListDecisions(f.ctx, admin.ListDecisionsRequest{AllTenants: true}); err != nil || len(page.Decisions) > 0 {
 			t.Errorf("got the decisions %v and the error %v, want none", page.Decisions, err)
 		}
 	})

@@ -31,6 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Node is the member of the cluster on which a Notifier runs. See cluster.Node.
@@ -42,10 +43,10 @@ type Node interface {
 	ListMarkers(context.Context, onced.ListRequest) (onced.ListResult, error)
 	ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error)
 	UnconfirmedOrders() ([]onced.Record, error)
-	KeyHistory(context.Context, onced.ID) (onced.KeyHistory, error)
-	Import(context.Context, onced.ImportRequest) ([]onced.ImportOutcome, error)
+	KeyHistory(context.Context, onced.ID) (admin.KeyHistory, error)
+	Import(context.Context, admin.ImportRequest) ([]admin.ImportOutcome, error)
 	Discard(context.Context, onced.ID, onced.Token) error
-	SetFinding(kind onced.FindingKind, text string)
+	SetFinding(kind admin.FindingKind, text string)
 }
 
 // Config contains the settings of a Notifier.
@@ -127,7 +128,7 @@ func (n *Notifier) lead(ctx context.Context) {
 	loops.Wait()
 	s.running.Wait()
 	n.waiting.Store(0)
-	n.Node.SetFinding(onced.FindingNotifications, "")
+	n.Node.SetFinding(admin.FindingNotifications, "")
 }
 
 // logTableError logs a failed call to the node. The node itself reports why it is unavailable.

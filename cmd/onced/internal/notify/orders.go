@@ -6,7 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 )
 
 // reportedFor is how long a reported order is remembered, in addition to the retention of its route. If its attempts go on for
@@ -56,7 +56,7 @@ func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error
 		return nil, nil
 	}
 	id := incidentOf(onced.Record{ID: fsm.OrderID(r.Subject), CreatedAt: r.CreatedAt})
-	return n.reportOnce(ctx, r, id, kindBlocked, r.CreatedAt, incident.Disagreement(r.OrderStatus))
+	return n.reportOnce(ctx, r, id, kindBlocked, r.CreatedAt, admin.Disagreement(r.OrderStatus))
 }
 
 // reportUnconfirmed goes once through the unconfirmed orders. It does not wait for After, because their records can expire.
@@ -71,7 +71,7 @@ func (n *Notifier) reportUnconfirmed(ctx context.Context) error {
 			return nil, nil
 		}
 		// It is an incident of its own, so that outcome.settled does not close its ticket.
-		j, err := n.reportOnce(ctx, r, incidentOf(r)+"_paid", kindUnconfirmed, r.CompletedAt, incident.UnconfirmedAdvice)
+		j, err := n.reportOnce(ctx, r, incidentOf(r)+"_paid", kindUnconfirmed, r.CompletedAt, admin.UnconfirmedAdvice)
 		if j != nil {
 			jobs++
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 const (
@@ -53,7 +54,7 @@ func (s *sender) sendDue(ctx context.Context) error {
 	if err := s.readOutbox(ctx); err != nil {
 		return err
 	}
-	s.Node.SetFinding(onced.FindingNotifications, s.describeFailures())
+	s.Node.SetFinding(admin.FindingNotifications, s.describeFailures())
 	end := time.After(tick)
 	for _, p := range s.due() {
 		select {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 func refuse(context.Context, event) int { return http.StatusServiceUnavailable }
@@ -65,9 +66,9 @@ func TestWorkIsBounded(t *testing.T) {
 	inVirtualTime(t, func(f *fixture) {
 		f.setReceiver(refuse)
 		f.start(f.Node, 10)
-		var items []onced.Item
+		var items []admin.Item
 		for i := range 2*pageSize + 1 {
-			items = append(items, onced.Item{ID: id(fmt.Sprint(i)), State: onced.StateUnknown})
+			items = append(items, admin.Item{ID: id(fmt.Sprint(i)), State: onced.StateUnknown})
 		}
 		f.must(f.notifier.write(f.ctx, items...))
 		f.want(after + 10*time.Second)
@@ -98,7 +99,7 @@ type dyingNode struct {
 
 var errDead = onced.Problemf(onced.CodeUnavailable, "dead")
 
-func (n *dyingNode) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+func (n *dyingNode) Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error) {
 	if n.writes.Add(-1) < 0 {
 		return nil, errDead
 	}

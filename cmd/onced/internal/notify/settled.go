@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 )
 
 // ended is an incident whose record is no longer unknown or running.
@@ -66,9 +66,9 @@ func (n *Notifier) recordOf(ctx context.Context, about note) (onced.Record, erro
 }
 
 // historyOf returns the attempts and decisions that can have ended an incident.
-func (n *Notifier) historyOf(ctx context.Context, e *ended) (onced.KeyHistory, error) {
+func (n *Notifier) historyOf(ctx context.Context, e *ended) (admin.KeyHistory, error) {
 	if e.Key == "" { // Redis clients can use this key, but it has no history.
-		return onced.KeyHistory{}, nil
+		return admin.KeyHistory{}, nil
 	}
 	history, err := n.Node.KeyHistory(ctx, e.recordID())
 	if err != nil || e.Step == nil || len(history.Attempts) > 0 || e.firstDecision(history) != nil {
@@ -76,8 +76,8 @@ func (n *Notifier) historyOf(ctx context.Context, e *ended) (onced.KeyHistory, e
 	}
 	// An operator who deletes an operation also deletes its steps.
 	history, err = n.Node.KeyHistory(ctx, onced.ID{Tenant: e.Tenant, Scope: e.Step.Scope, Key: e.Step.Key})
-	return onced.KeyHistory{
-		Decisions: slices.DeleteFunc(history.Decisions, func(d onced.Decision) bool { return d.Action != onced.DecisionDeleted }),
+	return admin.KeyHistory{
+		Decisions: slices.DeleteFunc(history.Decisions, func(d admin.Decision) bool { return d.Action != admin.DecisionDeleted }),
 	}, err
 }
 
@@ -88,7 +88,7 @@ func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
 	}
 	s, at := e.settlement(history)
 	if e.record.OrderStatus == onced.OrderPaid && !e.record.Declined {
-		e.Advice = incident.UnconfirmedAdvice
+		e.Advice = admin.UnconfirmedAdvice
 	}
 	if err := n.write(ctx, eventItem(kindSettled, at, eventData{e.subject, s}, e.stored.Response.Headers)); err != nil {
 		return err
@@ -98,11 +98,11 @@ func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
 
 // decisionOutcomes contains the outcome for each action of an operator.
 var decisionOutcomes = map[string]string{
-	onced.DecisionCompleted: onced.AttemptExecuted, onced.DecisionReleased: onced.AttemptNotExecuted, onced.DecisionDeleted: outcomeDeleted,
+	admin.DecisionCompleted: onced.AttemptExecuted, admin.DecisionReleased: onced.AttemptNotExecuted, admin.DecisionDeleted: outcomeDeleted,
 }
 
 // settlement returns how and when the incident has ended. Since then, the key can have been used, settled, or deleted again.
-func (e *ended) settlement(h onced.KeyHistory) (settlement, onced.Instant) {
+func (e *ended) settlement(h admin.KeyHistory) (settlement, onced.Instant) {
 	attempt, decision := e.settledAttempt(h), e.firstDecision(h)
 	switch {
 	case attempt != nil && (attempt.SettledBy != onced.ByOperator || decision == nil):
@@ -116,7 +116,7 @@ func (e *ended) settlement(h onced.KeyHistory) (settlement, onced.Instant) {
 }
 
 // settledAttempt returns the attempt that has ended the incident, or nil if the key does not remember it.
-func (e *ended) settledAttempt(h onced.KeyHistory) *onced.Attempt {
+func (e *ended) settledAttempt(h admin.KeyHistory) *onced.Attempt {
 	for _, a := range slices.Backward(h.Attempts) {
 		switch {
 		case a.SettledBy == "":
@@ -128,9 +128,9 @@ func (e *ended) settledAttempt(h onced.KeyHistory) *onced.Attempt {
 }
 
 // firstDecision returns the first decision of an operator since the incident began, or nil. An erasure or a resume settles nothing.
-func (e *ended) firstDecision(h onced.KeyHistory) *onced.Decision {
+func (e *ended) firstDecision(h admin.KeyHistory) *admin.Decision {
 	for _, d := range slices.Backward(h.Decisions) {
-		if d.At > e.UnknownSince && d.Action != onced.DecisionErased && d.Action != onced.DecisionResumed {
+		if d.At > e.UnknownSince && d.Action != admin.DecisionErased && d.Action != admin.DecisionResumed {
 			return &d
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 )
@@ -35,16 +36,16 @@ func labelsOf(r onced.Record) []onced.Header {
 }
 
 // item returns an internal record that contains v as JSON.
-func item(key string, v any, labels ...onced.Header) onced.Item {
+func item(key string, v any, labels ...onced.Header) admin.Item {
 	body, _ := json.Marshal(v) // Notes and events contain only strings, numbers, and times.
-	return onced.Item{
+	return admin.Item{
 		ID: internalID(key), State: onced.StateCompleted, Fingerprint: new(""), Attempt: 1, Retention: retention,
 		Response: &onced.Response{Status: http.StatusOK, Headers: labels, Body: body},
 	}
 }
 
-func (n *Notifier) write(ctx context.Context, items ...onced.Item) error {
-	_, err := n.Node.Import(ctx, onced.ImportRequest{Items: items})
+func (n *Notifier) write(ctx context.Context, items ...admin.Item) error {
+	_, err := n.Node.Import(ctx, admin.ImportRequest{Items: items})
 	return err
 }
 

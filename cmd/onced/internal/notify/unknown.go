@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/incident"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -66,7 +66,7 @@ func (n *note) isAbout(r onced.Record) bool {
 // isDue reports whether the outcome of a record has been unknown for long enough. If a lookup may settle it, the time
 // counts from when "not found" can be trusted.
 func (n *Notifier) isDue(r onced.Record) bool {
-	from := incident.Since(r)
+	from := admin.UnknownSince(r)
 	if r.Lookup != nil || r.ProbeAfter > 0 {
 		from = max(from, protect.MayRunUntil(r))
 	}
@@ -93,12 +93,12 @@ func (n *Notifier) examineUnknown(ctx context.Context, r onced.Record, marker bo
 	}
 	s := subject{
 		Incident: id, ClusterID: n.Node.ClusterID(), Tenant: r.Tenant, Scope: r.Scope, Key: r.Key, Step: r.Step,
-		Unfinished: r.Unfinished, Route: r.Route, Request: r.Request, Attempt: r.Attempt, UnknownSince: incident.Since(r),
+		Unfinished: r.Unfinished, Route: r.Route, Request: r.Request, Attempt: r.Attempt, UnknownSince: admin.UnknownSince(r),
 		Order: orderOf(r), Reason: r.UnknownReason, MayRunUntil: protect.MayRunUntil(r),
 		Console: n.Console + "#key?" + url.Values{"tenant": {r.Tenant}, "scope": {r.Scope}, "digest": {r.Digest()}}.Encode(),
 	}
 	if r.Operation != nil {
-		s.Operation, s.Advice = r.Operation, incident.Advice(r.Operation.Stopped)
+		s.Operation, s.Advice = r.Operation, admin.UnknownAdvice(r.Operation.Stopped)
 	}
 	if len(r.Attempts) > 0 {
 		s.Attempt = r.Attempts[len(r.Attempts)-1].Number

@@ -7,13 +7,14 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/tokens"
 )
 
 // describe returns what the status of the cluster shows about this node. The node can call it before start returns.
-func (s *nodeServer) describe() onced.MemberInfo {
-	info := onced.MemberInfo{Version: s.process.Version, Notifies: s.settings.Receiver != nil}
+func (s *nodeServer) describe() admin.MemberInfo {
+	info := admin.MemberInfo{Version: s.process.Version, Notifies: s.settings.Receiver != nil}
 	info.Trust = s.trust()
 	if !s.serving.Load() {
 		return info
@@ -35,7 +36,7 @@ func (s *nodeServer) describe() onced.MemberInfo {
 }
 
 // certificates returns the certificates that the node uses.
-func (s *nodeServer) certificates() (list []onced.Certificate) {
+func (s *nodeServer) certificates() (list []admin.Certificate) {
 	if s.certificate != nil {
 		list = append(list, describeCertificate("http_tls_cert", s.certificate.Leaf()))
 	}
@@ -47,24 +48,24 @@ func (s *nodeServer) certificates() (list []onced.Certificate) {
 }
 
 // gatewayCertificates returns the certificate of the gateway, if it has one.
-func (l *listeners) gatewayCertificates() []onced.Certificate {
+func (l *listeners) gatewayCertificates() []admin.Certificate {
 	if l.gateway != nil {
 		if c := l.gateway.Certificate(); c != nil {
-			return []onced.Certificate{describeCertificate("gateway.tls_cert", c)}
+			return []admin.Certificate{describeCertificate("gateway.tls_cert", c)}
 		}
 	}
 	return nil
 }
 
-func describeCertificate(setting string, c *x509.Certificate) onced.Certificate {
-	return onced.Certificate{
+func describeCertificate(setting string, c *x509.Certificate) admin.Certificate {
+	return admin.Certificate{
 		Name: setting, IssuedAt: onced.InstantOf(c.NotBefore), ExpiresAt: onced.InstantOf(c.NotAfter),
 		Fingerprint: certificate.Fingerprint(c), Issuer: c.Issuer.String(),
 	}
 }
 
 // inspect returns the settings and resources for onced doctor. The node can call it before start returns.
-func (s *nodeServer) inspect() (map[string]string, onced.Resources) {
+func (s *nodeServer) inspect() (map[string]string, admin.Resources) {
 	if !s.serving.Load() {
 		return nil, readResources()
 	}

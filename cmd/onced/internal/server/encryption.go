@@ -1,8 +1,8 @@
 package server
 
 import (
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/admin"
 )
 
 // oldEncryptionKeys is what remains after a failed reload, for describeReload.
@@ -27,9 +27,9 @@ func (s *nodeServer) reloadEncryptionKeys() (ok bool) {
 }
 
 // describeBackupKeys returns which keys the scheduled backups need. The node adds the rest.
-func (s *nodeServer) describeBackupKeys() *onced.MemberEncryption {
+func (s *nodeServer) describeBackupKeys() *admin.MemberEncryption {
 	if s.backups == nil {
 		return nil
 	}
-	return &onced.MemberEncryption{Backups: s.backups.Keys()}
+	return &admin.MemberEncryption{Backups: s.backups.Keys()}
 }

@@ -22,11 +22,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/tracing"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/metrics"
 )
@@ -38,7 +38,7 @@ type backend interface {
 	// readCredentials reads the files with tokens and certificates.
 	readCredentials() error
 	// certificates returns the certificates in use, for the metrics.
-	certificates() []onced.Certificate
+	certificates() []admin.Certificate
 	// open provides the keys. After an error, nothing needs to be closed.
 	open(context.Context) error
 	// openHandlers creates everything on top of the keys except the gateway.

@@ -25,13 +25,16 @@ import (
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/metrics"
+	"github.com/onced/onced/internal/redistable"
 	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -39,28 +42,28 @@ import (
 // node is a member of the cluster. It is a *cluster.Node except in tests.
 type node interface {
 	onced.Keeper
-	onced.Values
-	onced.Markers
-	onced.Searcher
-	onced.History
+	redistable.Values
+	redistable.Markers
+	admin.Searcher
+	admin.History
 	onced.Lookups
 	onced.Guards
 	onced.Eraser
-	onced.Transfer
-	onced.APITokens
+	admin.Transfer
+	admin.APITokens
 	httpapi.Admin
-	Routes() onced.RouteTable
+	Routes() routelist.RouteTable
 	Discard(context.Context, onced.ID, onced.Token) error
 	ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error)
 	UnconfirmedOrders() ([]onced.Record, error)
-	Status(context.Context) onced.ClusterStatus
+	Status(context.Context) admin.ClusterStatus
 	ClusterID() string     // returns "" until the node has found its cluster
 	Names() []string       // returns the names and the addresses of the cluster's nodes
 	Ready() error          // returns why the node cannot accept requests, or nil
 	Role() string          // returns leader, follower, or "" if it is unknown or the node is not ready
 	Done() <-chan struct{} // is closed when the node has stopped by itself
 	Err() error            // returns why it has stopped
-	SetFinding(kind onced.FindingKind, text string)
+	SetFinding(kind admin.FindingKind, text string)
 	ReloadTLS() error
 	SetEncryptionKeys(crypt.Ring) error
 	Shutdown(context.Context) error // hands over leadership and closes the node
@@ -273,7 +276,7 @@ func (s *nodeServer) gatewayDeps() gateway.Deps {
 	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
 	d.Secret, d.VerbatimSecret = s.settings.GatewaySecret.Value, s.settings.GatewaySecret.Verbatim
 	d.RequestTimeout, d.Console = s.settings.RequestTimeout, s.publicURL()+console.Path
-	d.Report = func(kind onced.FindingKind, text string) {
+	d.Report = func(kind admin.FindingKind, text string) {
 		if text != "" {
 			text = "on " + s.settings.NodeID + ", " + text
 		}
@@ -387,7 +390,7 @@ func (s *nodeServer) Role() string {
 }
 
 // Status implements httpapi.Cluster.
-func (s *nodeServer) Status(ctx context.Context) onced.ClusterStatus {
+func (s *nodeServer) Status(ctx context.Context) admin.ClusterStatus {
 	status := s.node.Status(ctx)
 	if s.gateway != nil {
 		status.Hints = append(status.Hints, s.gateway.Hints()...)

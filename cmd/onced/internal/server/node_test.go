@@ -15,16 +15,18 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // fakeNode is an in-memory node that stops when the test says so.
 type fakeNode struct {
 	*fsmtest.Keeper
-	onced.Markers
-	onced.Searcher
-	onced.History
-	onced.APITokens
+	redistable.Markers
+	admin.Searcher
+	admin.History
+	admin.APITokens
 	onced.Eraser
 	httpapi.Admin
 	done     chan struct{}
@@ -32,7 +34,7 @@ type fakeNode struct {
 	shutdown func(context.Context) error
 }
 
-func (n *fakeNode) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, error) {
+func (n *fakeNode) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, error) {
 	return n.Keeper.KeyHistory(ctx, id)
 }
 
@@ -44,8 +46,8 @@ func (n *fakeNode) ListRefusedPayments(context.Context, onced.ListRequest) (once
 	return onced.ListResult{}, nil
 }
 
-func (n *fakeNode) Status(context.Context) onced.ClusterStatus {
-	return onced.ClusterStatus{NodeID: "n1"}
+func (n *fakeNode) Status(context.Context) admin.ClusterStatus {
+	return admin.ClusterStatus{NodeID: "n1"}
 }
 func (n *fakeNode) Names() []string                      { return []string{"n4", "n4.example.com:8481"} }
 func (n *fakeNode) ClusterID() string                    { return "" }
@@ -53,7 +55,7 @@ func (n *fakeNode) Ready() error                         { return nil }
 func (n *fakeNode) Role() string                         { return "leader" }
 func (n *fakeNode) Done() <-chan struct{}                { return n.done }
 func (n *fakeNode) Err() error                           { return n.err }
-func (n *fakeNode) SetFinding(onced.FindingKind, string) {}
+func (n *fakeNode) SetFinding(admin.FindingKind, string) {}
 func (n *fakeNode) SetEncryptionKeys(crypt.Ring) error   { return nil }
 func (n *fakeNode) ReloadTLS() error                     { return nil }
 func (n *fakeNode) Shutdown(ctx context.Context) error {
@@ -149,7 +151,7 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// Export implements onced.Transfer.
-func (*fakeNode) Export(context.Context, string) (onced.ExportResult, error) {
-	return onced.ExportResult{}, onced.Problemf(onced.CodeUnavailable, "this node cannot export")
+// Export implements admin.Transfer.
+func (*fakeNode) Export(context.Context, string) (admin.ExportResult, error) {
+	return admin.ExportResult{}, onced.Problemf(onced.CodeUnavailable, "this node cannot export")
 }

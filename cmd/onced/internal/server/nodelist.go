@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/reports"
 )
 
@@ -30,7 +31,7 @@ func (g *standaloneGateway) watchNodeList(ctx context.Context) {
 		if confirming {
 			pause = listConfirmation
 		} else if seen { // If no node responds, the list is as right or wrong as before.
-			g.findings.Set(onced.FindingNodeList, problem)
+			g.findings.Set(admin.FindingNodeList, problem)
 			reported = problem != ""
 		}
 		select {

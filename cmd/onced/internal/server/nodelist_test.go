@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -35,10 +35,10 @@ func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("connection refused")
 	}
 	n.calls[r.URL.Host]++
-	status := onced.ClusterStatus{ClusterID: "ours"}
+	status := admin.ClusterStatus{ClusterID: "ours"}
 	for member := range strings.FieldsSeq(n.members) {
 		id, role, _ := strings.Cut(member, ":")
-		status.Members = append(status.Members, onced.Member{ID: id, Role: role, Voter: role != "learner", MemberInfo: onced.MemberInfo{API: "http://" + id}})
+		status.Members = append(status.Members, admin.Member{ID: id, Role: role, Voter: role != "learner", MemberInfo: admin.MemberInfo{API: "http://" + id}})
 	}
 	w := httptest.NewRecorder()
 	switch name := names[n.calls[r.URL.Host]%len(names)]; name {

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -157,13 +157,13 @@ func (c *nodeListChecker) majorityResponds() bool {
 }
 
 // members returns the members of the cluster, or nil if the node at url does not provide them.
-func (c *nodeListChecker) members(ctx context.Context, url, cluster string) []onced.Member {
+func (c *nodeListChecker) members(ctx context.Context, url, cluster string) []admin.Member {
 	response, err := c.get(ctx, url+"/v1/cluster", c.token())
 	if err != nil {
 		return nil
 	}
 	defer response.Body.Close()
-	var status onced.ClusterStatus
+	var status admin.ClusterStatus
 	if json.NewDecoder(response.Body).Decode(&status) != nil || status.ClusterID != cluster {
 		return nil
 	}
@@ -171,9 +171,9 @@ func (c *nodeListChecker) members(ctx context.Context, url, cluster string) []on
 }
 
 // coverage returns a problem if the list covers no majority of the voters.
-func (c *nodeListChecker) coverage(members []onced.Member) string {
+func (c *nodeListChecker) coverage(members []admin.Member) string {
 	// A single address can be a load balancer that always picks the same node.
-	if only := c.addresses[0]; len(c.addresses) == 1 && !slices.ContainsFunc(members, func(m onced.Member) bool { return m.API == only.url }) {
+	if only := c.addresses[0]; len(c.addresses) == 1 && !slices.ContainsFunc(members, func(m admin.Member) bool { return m.API == only.url }) {
 		return ""
 	}
 	strangers := 0 // addresses that have never responded

@@ -8,19 +8,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
-	"github.com/onced/onced/internal/marker"
+	"github.com/onced/onced/internal/redistable"
 )
 
 // busyNode is a node whose writes take until release is closed.
 type busyNode struct {
 	*fakeNode
 	arrived, release chan struct{}
-	write            onced.ValueWrite
+	write            redistable.ValueWrite
 }
 
-// WriteValues implements onced.Values.
-func (n *busyNode) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+// WriteValues implements redistable.Values.
+func (n *busyNode) WriteValues(ctx context.Context, r redistable.WriteValuesRequest) ([]redistable.ValueResult, error) {
 	n.write = r.Writes[0]
 	close(n.arrived)
 	<-n.release
@@ -34,7 +33,7 @@ func TestRedisShutdown(t *testing.T) {
 	s := newServer(n.fakeNode, nil)
 	s.openNode = func(context.Context, *nodeServer) (node, error) { return n, nil }
 	s.settings.RedisAddr, s.settings.MaxResponseBytes, s.settings.DrainTimeout = "127.0.0.1:0", 100, 20*time.Second
-	s.settings.RedisInFlight = marker.List{{Value: "running", Lease: time.Minute}}
+	s.settings.RedisInFlight = redistable.MarkerList{{Value: "running", Lease: time.Minute}}
 	ctx, cancel := context.WithCancel(t.Context())
 	if err := s.start(ctx); err != nil {
 		t.Fatal(err)

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/reports"
@@ -68,7 +68,7 @@ func (s *nodeServer) reload() {
 	}
 	valid := s.useRoutes(next.Gateway, s.settings, next, err)
 	clusterRead := s.reloadClusterTLS() // It comes last, because it waits for members that do not respond.
-	s.node.SetFinding(onced.FindingReloadFailed,
+	s.node.SetFinding(admin.FindingReloadFailed,
 		describeReload(s.settings.NodeID, map[string]bool{oldTokens: tokensRead, oldCertificates: certificatesRead,
 			s.oldClusterTLS(): clusterRead, oldSettings: valid, oldEncryptionKeys: keysRead}))
 }
@@ -119,8 +119,8 @@ func (s *nodeServer) reloadCertificate() (ok bool) {
 // warnNewIssuer sets no finding, because the node cannot know whether its callers already trust the issuer.
 func (s *nodeServer) warnNewIssuer() {
 	s.log.Warn("http_tls_cert has a new issuer: add it to the ca of all callers before you restart anything", "issuer", s.certificate.Leaf().Issuer)
-	warning := onced.Warning{Kind: reports.NewIssuer, Subject: s.settings.NodeID}
-	_ = s.reports.Report(context.Background(), onced.Report{Warnings: []onced.Warning{warning}}) // It cannot fail.
+	warning := reports.Warning{Kind: reports.NewIssuer, Subject: s.settings.NodeID}
+	_ = s.reports.Report(context.Background(), reports.Report{Warnings: []reports.Warning{warning}}) // It cannot fail.
 }
 
 func (s *nodeServer) warnCertificate() {

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/reports"
 )
 
 // recentCounts returns the last 24 hours of the node's reports, and of its own gateway.
-func (s *nodeServer) recentCounts() onced.Reported {
+func (s *nodeServer) recentCounts() reports.Reported {
 	if s.gateway == nil {
 		return s.reports.Recent()
 	}
@@ -17,7 +17,7 @@ func (s *nodeServer) recentCounts() onced.Reported {
 }
 
 // totalCounts is like recentCounts, for the metrics.
-func (s *nodeServer) totalCounts() onced.Reported {
+func (s *nodeServer) totalCounts() reports.Reported {
 	if s.gateway == nil {
 		return reports.Sum(s.reports.Totals())
 	}
@@ -26,20 +26,20 @@ func (s *nodeServer) totalCounts() onced.Reported {
 
 // totalCounts returns what the gateway sends to its cluster. A rejected certificate is a warning, because nodes of earlier
 // releases accept any kind of warning, but no new field.
-func (g *standaloneGateway) totalCounts() onced.Reported {
+func (g *standaloneGateway) totalCounts() reports.Reported {
 	totals := g.gateway.TotalCounts()
 	if name := g.nameIf(reports.NodeCertificate); name != "" {
-		totals.Warnings = append(totals.Warnings, onced.Warning{Kind: reports.NodeCertificate, Subject: name})
+		totals.Warnings = append(totals.Warnings, reports.Warning{Kind: reports.NodeCertificate, Subject: name})
 	}
 	return totals
 }
 
 // failedReload returns the name of the gateway while its last reload has failed, and otherwise "".
-func (g *standaloneGateway) failedReload() string { return g.nameIf(onced.FindingReloadFailed) }
+func (g *standaloneGateway) failedReload() string { return g.nameIf(admin.FindingReloadFailed) }
 
 // nameIf returns the name of the gateway while it has a finding of the given kind, and otherwise "".
-func (g *standaloneGateway) nameIf(kind onced.FindingKind) string {
-	if !(onced.MemberInfo{Findings: g.findings.List()}).Reports(kind) {
+func (g *standaloneGateway) nameIf(kind admin.FindingKind) string {
+	if !(admin.MemberInfo{Findings: g.findings.List()}).Reports(kind) {
 		return ""
 	}
 	machine, _ := os.Hostname() // The address is also useful without it.

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // readResources returns the resources of this process. Only Linux reports the memory.
-func readResources() (r onced.Resources) {
+func readResources() (r admin.Resources) {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) == nil {
 		r.MaxOpenFiles = limit.Cur

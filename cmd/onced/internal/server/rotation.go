@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -58,13 +58,13 @@ func (s *nodeServer) clusterSecret() usertext.Secret {
 }
 
 // trust returns what the cluster port accepts, or nil if it uses cleartext.
-func (s *nodeServer) trust() *onced.Trust {
+func (s *nodeServer) trust() *admin.Trust {
 	if s.clusterTLS == nil {
 		return nil
 	}
-	t := &onced.Trust{Setting: onced.TrustSecret}
+	t := &admin.Trust{Setting: admin.TrustSecret}
 	if s.clusterTLS.Authority() != nil {
-		t.Setting = onced.TrustAuthority
+		t.Setting = admin.TrustAuthority
 	}
 	t.Accepts, t.Uses = s.clusterTLS.Trust()
 	return t

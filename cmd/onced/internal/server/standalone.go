@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/logs"
@@ -83,7 +84,7 @@ func (g *standaloneGateway) readCredentials() (err error) {
 	return nil
 }
 
-func (g *standaloneGateway) certificates() []onced.Certificate { return g.gatewayCertificates() }
+func (g *standaloneGateway) certificates() []admin.Certificate { return g.gatewayCertificates() }
 
 func (g *standaloneGateway) open(context.Context) (err error) {
 	g.transport = g.newTransport()
@@ -216,7 +217,7 @@ func (g *standaloneGateway) reload() {
 	next, err := g.load()
 	valid := g.useRoutes(next.Gateway, g.settings, next, err)
 	authoritiesRead := g.reloadAuthorities()
-	g.findings.Set(onced.FindingReloadFailed, describeReload("this gateway",
+	g.findings.Set(admin.FindingReloadFailed, describeReload("this gateway",
 		map[string]bool{oldAuthorities: authoritiesRead, oldToken: tokenRead, oldSettings: valid}))
 	if tokenRead && g.settings.TokenFile != "" {
 		g.logReadiness(context.Background())

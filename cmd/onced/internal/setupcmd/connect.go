@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -122,9 +122,9 @@ func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
 func (s *setup) hasRoutes(ctx context.Context, service string) bool {
 	token, _ := usertext.Word(s.path("operator-token")) // Without it, the calls fail.
 	nodes, _ := s.connection(token).NodeAPIs()
-	lists, _ := cli.GetAll[onced.RouteList](ctx, nodes, "/v1/routes")
+	lists, _ := cli.GetAll[routelist.RouteList](ctx, nodes, "/v1/routes")
 	for _, list := range lists {
-		if slices.ContainsFunc(list.Routes, func(r onced.RouteState) bool { return r.Service == service }) {
+		if slices.ContainsFunc(list.Routes, func(r routelist.RouteState) bool { return r.Service == service }) {
 			return true
 		}
 	}

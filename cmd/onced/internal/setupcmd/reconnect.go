@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 )
 
 // Reconnect is the command onced reconnect.
@@ -66,7 +66,7 @@ func (s *setup) checkToken(ctx context.Context, token string) error {
 	if err != nil {
 		return err
 	}
-	statuses, errs := cli.GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+	statuses, errs := cli.GetAll[admin.ClusterStatus](ctx, nodes, "/v1/cluster")
 	for i, status := range statuses {
 		switch {
 		case cli.HasStatus(errs[i], http.StatusUnauthorized):

@@ -17,7 +17,9 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/internal/wire"
 )
@@ -90,17 +92,17 @@ func (c *Export) write(a *cli.App, to io.Writer) (keys int, err error) {
 	return keys, nil
 }
 
-// exporter is the part of onced.Transfer that an export needs.
+// exporter is the part of admin.Transfer that an export needs.
 type exporter interface {
-	Export(ctx context.Context, cursor string) (onced.ExportResult, error)
+	Export(ctx context.Context, cursor string) (admin.ExportResult, error)
 }
 
 func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int, err error) {
 	bar := terminal.NewBar(a.Stderr)
 	bar.Begin("export", "keys")
 	defer bar.Finish()
-	var page onced.ExportResult
-	var last *onced.Item      // is not written yet, because the last line also has the routes
+	var page admin.ExportResult
+	var last *admin.Item      // is not written yet, because the last line also has the routes
 	used := map[string]bool{} // the routes of the records
 	for more := true; more; more = page.NextCursor != "" {
 		if page, err = source.Export(a.Ctx, page.NextCursor); err != nil {
@@ -114,7 +116,7 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 			}
 		}
 		if page.NextCursor == "" {
-			lines = c.appendLine(lines, last, slices.DeleteFunc(page.Routes, func(s onced.RouteState) bool {
+			lines = c.appendLine(lines, last, slices.DeleteFunc(page.Routes, func(s routelist.RouteState) bool {
 				now := onced.InstantOf(time.Now())
 				isLive := c.Tenant == "" && s.LiveUntil > now // A record can name its route in an earlier spelling.
 				return !used[s.Match] && !isLive && !s.Gap.OpenAt(now)
@@ -129,7 +131,7 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 }
 
 // appendLine appends nothing if item is nil.
-func (c *Export) appendLine(lines []byte, item *onced.Item, routes []onced.RouteState) []byte {
+func (c *Export) appendLine(lines []byte, item *admin.Item, routes []routelist.RouteState) []byte {
 	if item == nil {
 		return lines
 	}
@@ -144,7 +146,7 @@ func (c *Export) appendLine(lines []byte, item *onced.Item, routes []onced.Route
 // immediately if no node responds.
 func transferClient(a *cli.App, c cli.ClusterFlags) (_ *client.Client, clusterID string, _ error) {
 	c.Tenant = "" // Each item names its tenant.
-	var status onced.ClusterStatus
+	var status admin.ClusterStatus
 	if err := c.TryNodes(a, func(n cli.NodeAPI) error { return n.Call(a.Ctx, http.MethodGet, "/v1/cluster", nil, &status) }); err != nil {
 		return nil, "", err
 	}

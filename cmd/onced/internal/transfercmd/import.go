@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/importer"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
@@ -321,7 +322,7 @@ func warnOfOtherKeys(w io.Writer, source *importer.Redis, read int) {
 
 // prepare verifies that the cluster accepts imports, and loads or creates the file of the state.
 func (c *importFlags) prepare(a *cli.App, job *importer.Import) error {
-	if _, err := job.Cluster.Import(a.Ctx, onced.ImportRequest{}); err != nil {
+	if _, err := job.Cluster.Import(a.Ctx, admin.ImportRequest{}); err != nil {
 		return err
 	}
 	if c.Resume {
@@ -410,9 +411,9 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 }
 
 // describeItem describes what a retry will receive, and for how long.
-func describeItem(item onced.Item) string {
+func describeItem(item admin.Item) string {
 	kept := "for " + wire.FormatDuration(cmp.Or(item.Retention, onced.DefaultRetention).Round(time.Second))
-	if item.ExpiresAt == onced.MaxInstant || item.ExpiresAt == 0 && item.Value != nil && item.Retention == 0 {
+	if item.ExpiresAt == admin.MaxInstant || item.ExpiresAt == 0 && item.Value != nil && item.Retention == 0 {
 		kept = "forever"
 	} else if item.ExpiresAt != 0 {
 		kept = "until " + item.ExpiresAt.Time().Format(time.RFC3339)

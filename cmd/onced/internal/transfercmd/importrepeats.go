@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/terminal"
 )
@@ -18,7 +19,7 @@ import (
 // repeatFinder finds the operations that have run both in the source of an import and in the cluster. An import accepts two kinds
 // of them: a key with equal responses from different times, and another key for the same order.
 type repeatFinder struct {
-	onced.Transfer
+	admin.Transfer
 	records onced.Keeper
 	seed    maphash.Seed
 	created map[uint64]onced.Instant // of the items that were present, by the hash of their ID
@@ -40,7 +41,7 @@ func (p payment) String() string {
 	return fmt.Sprintf("tenant %s, scope %q, key %q (%s, started at %s)", p.Tenant, p.Scope, p.Key, p.state, p.created.Time().Format(time.RFC3339))
 }
 
-func newRepeatFinder(cluster onced.Transfer, records onced.Keeper) *repeatFinder {
+func newRepeatFinder(cluster admin.Transfer, records onced.Keeper) *repeatFinder {
 	return &repeatFinder{
 		Transfer: cluster, records: records, seed: maphash.MakeSeed(),
 		created: map[uint64]onced.Instant{}, guarded: map[uint64]bool{}, orders: map[order]payment{},
@@ -48,20 +49,20 @@ func newRepeatFinder(cluster onced.Transfer, records onced.Keeper) *repeatFinder
 }
 
 // Import implements importer.Cluster. A lookup can return another response than the first one, which is no conflict here.
-func (f *repeatFinder) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+func (f *repeatFinder) Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error) {
 	outcomes, err := f.Transfer.Import(ctx, r)
 	for i, outcome := range outcomes {
 		item := &r.Items[i]
 		id := maphash.Comparable(f.seed, item.ID)
 		switch {
-		case outcome == onced.ImportPresent && item.CreatedAt != 0:
+		case outcome == admin.ImportPresent && item.CreatedAt != 0:
 			f.created[id] = item.CreatedAt
-		case outcome == onced.ImportConflict:
+		case outcome == admin.ImportConflict:
 			if rec, ok := f.onlyReplayed(ctx, item, item.CreatedAt); ok && rec.State == onced.StateCompleted && blocksLike(&rec, item) {
-				outcomes[i] = onced.ImportPresent
+				outcomes[i] = admin.ImportPresent
 			}
 		}
-		if !item.Subject.IsGuarded() || outcome == onced.ImportExpired {
+		if !item.Subject.IsGuarded() || outcome == admin.ImportExpired {
 			continue
 		}
 		f.guarded[id] = true
@@ -75,7 +76,7 @@ func (f *repeatFinder) Import(ctx context.Context, r onced.ImportRequest) ([]onc
 }
 
 // blockingGuards returns the guards that allow no other success after an item.
-func blockingGuards(item *onced.Item) (guards []onced.Guard) {
+func blockingGuards(item *admin.Item) (guards []onced.Guard) {
 	s := item.Subject
 	if s == nil || item.Declined || item.Allowed {
 		return nil
@@ -90,7 +91,7 @@ func blockingGuards(item *onced.Item) (guards []onced.Guard) {
 }
 
 // ordersOf returns the orders under which a guard counts an item.
-func ordersOf(item *onced.Item, g onced.Guard) []order {
+func ordersOf(item *admin.Item, g onced.Guard) []order {
 	digest := string(item.Subject.AppendDigest(nil, g))
 	if g.AcrossAccounts {
 		return []order{{item.Tenant, digest}, {"", digest}}
@@ -99,7 +100,7 @@ func ordersOf(item *onced.Item, g onced.Guard) []order {
 }
 
 // blocksLike reports whether a record blocks every order that an item does.
-func blocksLike(rec *onced.Record, item *onced.Item) bool {
+func blocksLike(rec *onced.Record, item *admin.Item) bool {
 	return !slices.ContainsFunc(blockingGuards(item), func(g onced.Guard) bool {
 		return !rec.Blocks() || !slices.Contains(rec.Subject.Guards(), g) || rec.Subject.Contradicts(item.Subject)
 	})
@@ -107,7 +108,7 @@ func blocksLike(rec *onced.Record, item *onced.Item) bool {
 
 // onlyReplayed returns the cluster's record of an item's key, and whether it shows that a lookup has found the operation that
 // began at first, instead of running another. It returns false if it cannot read the record.
-func (f *repeatFinder) onlyReplayed(ctx context.Context, item *onced.Item, first onced.Instant) (onced.Record, bool) {
+func (f *repeatFinder) onlyReplayed(ctx context.Context, item *admin.Item, first onced.Instant) (onced.Record, bool) {
 	if item.Value != nil {
 		return onced.Record{}, false
 	}
@@ -131,7 +132,7 @@ func isAmbiguous(reason string) bool {
 }
 
 // describeRepeat says what an item of the cluster repeats, or returns "".
-func (f *repeatFinder) describeRepeat(ctx context.Context, item *onced.Item) (text string, isOrder bool) {
+func (f *repeatFinder) describeRepeat(ctx context.Context, item *admin.Item) (text string, isOrder bool) {
 	id := maphash.Comparable(f.seed, item.ID)
 	first, present := f.created[id]
 	if present && first != item.CreatedAt {
@@ -161,7 +162,7 @@ func (f *repeatFinder) report(ctx context.Context, w io.Writer) error {
 	bar := terminal.NewBar(w)
 	bar.Begin("compare", "keys")
 	defer bar.Finish()
-	var page onced.ExportResult
+	var page admin.ExportResult
 	keys, repeatedKeys, repeatedOrders := 0, 0, 0
 	for more := true; more; more = page.NextCursor != "" {
 		var err error

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	gatewayroutes "github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // gatewayRoutes returns the settings with which the gateways look for the keys of an import. It refuses a file with other
@@ -23,7 +23,7 @@ func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayrou
 	if err != nil {
 		return nil, cli.Refuse(err)
 	}
-	var l onced.RouteList
+	var l routelist.RouteList
 	var search gatewayroutes.SecretSearch
 	if !f.DryRun {
 		cluster, _, err := transferClient(a, f.ClusterFlags)
@@ -54,7 +54,7 @@ func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayrou
 		if err := checkAnnounced(&l, &r); err != nil {
 			return nil, cli.Refuse(err)
 		}
-		if known := announced(&l, &r); len(known) > 0 && !slices.ContainsFunc(known, func(s *onced.RouteState) bool { return !r.DropsGuard(&s.Route) }) {
+		if known := announced(&l, &r); len(known) > 0 && !slices.ContainsFunc(known, func(s *routelist.RouteState) bool { return !r.DropsGuard(&s.Route) }) {
 			fmt.Fprintf(a.Stderr, "warning: the gateways have a guard on %s that --config lacks or changes, so it can be blind to the imported keys; "+
 				"use the file that the gateways run with\n", cli.Printable(known[0].Title()))
 		}
@@ -62,7 +62,7 @@ func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayrou
 	return settings, nil
 }
 
-func describeRoutes(s *gatewayroutes.Settings) (all []onced.Route) {
+func describeRoutes(s *gatewayroutes.Settings) (all []routelist.Route) {
 	for _, p := range s.Policies {
 		if p.Protected() {
 			all = append(all, s.Describe(p, s.Service))
@@ -73,42 +73,42 @@ func describeRoutes(s *gatewayroutes.Settings) (all []onced.Route) {
 
 // haveNoSecret reports whether the gateways of a file run without a secret. Those in the nodes can do so although the
 // cluster has one.
-func haveNoSecret(l *onced.RouteList, settings *gatewayroutes.Settings) bool {
-	var known []*onced.RouteState
+func haveNoSecret(l *routelist.RouteList, settings *gatewayroutes.Settings) bool {
+	var known []*routelist.RouteState
 	for _, r := range describeRoutes(settings) {
 		known = append(known, announced(l, &r)...)
 	}
 	if len(known) == 0 { // The file's routes are new, but a reload keeps the secret.
-		service := cmp.Or(settings.Service, onced.NodesService)
-		known = cli.RoutesWhere(l, func(s *onced.RouteState) bool { return s.Service == service && l.Running(s) })
+		service := cmp.Or(settings.Service, routelist.NodesService)
+		known = cli.RoutesWhere(l, func(s *routelist.RouteState) bool { return s.Service == service && l.Running(s) })
 	}
-	return len(known) > 0 && !slices.ContainsFunc(known, func(s *onced.RouteState) bool { return s.Setting(onced.SettingSecret) != onced.NoSecret })
+	return len(known) > 0 && !slices.ContainsFunc(known, func(s *routelist.RouteState) bool { return s.Setting(routelist.SettingSecret) != routelist.NoSecret })
 }
 
 // announced returns the settings with which gateways may handle the requests of r. It prefers those of a named service,
 // and then those that are in use.
-func announced(l *onced.RouteList, r *onced.Route) []*onced.RouteState {
-	all := cli.RoutesWhere(l, func(s *onced.RouteState) bool {
-		return s.Status == onced.RouteActive && s.Name == r.Name && s.MayShareService(r)
+func announced(l *routelist.RouteList, r *routelist.Route) []*routelist.RouteState {
+	all := cli.RoutesWhere(l, func(s *routelist.RouteState) bool {
+		return s.Status == routelist.RouteActive && s.Name == r.Name && s.MayShareService(r)
 	})
-	for _, prefer := range []func(*onced.RouteState) bool{func(s *onced.RouteState) bool { return s.Named() && s.Service == r.Service }, l.Running} {
+	for _, prefer := range []func(*routelist.RouteState) bool{func(s *routelist.RouteState) bool { return s.Named() && s.Service == r.Service }, l.Running} {
 		if slices.ContainsFunc(all, prefer) {
-			all = slices.DeleteFunc(all, func(s *onced.RouteState) bool { return !prefer(s) })
+			all = slices.DeleteFunc(all, func(s *routelist.RouteState) bool { return !prefer(s) })
 		}
 	}
 	return all
 }
 
 // checkAnnounced returns an error if the cluster knows a route only with settings that look for its keys elsewhere.
-func checkAnnounced(l *onced.RouteList, r *onced.Route) error {
+func checkAnnounced(l *routelist.RouteList, r *routelist.Route) error {
 	known := announced(l, r)
-	if len(known) == 0 || slices.ContainsFunc(known, func(s *onced.RouteState) bool { return !r.MovesKeys(&s.Route) }) {
+	if len(known) == 0 || slices.ContainsFunc(known, func(s *routelist.RouteState) bool { return !r.MovesKeys(&s.Route) }) {
 		return nil
 	}
 	var changes []string
 	for _, name := range r.Changes(&known[0].Route) {
-		if name != onced.SettingSecret || onced.TenantUsesSecret(r.Setting("tenant")) { // Otherwise, the secret was not read.
-			changes = append(changes, cli.Printable(onced.DescribeChange(name, &known[0].Route, r)))
+		if name != routelist.SettingSecret || routelist.TenantUsesSecret(r.Setting("tenant")) { // Otherwise, the secret was not read.
+			changes = append(changes, cli.Printable(routelist.DescribeChange(name, &known[0].Route, r)))
 		}
 	}
 	return fmt.Errorf("--config: retries would not find the imported keys, because the file changes %s of %s: "+

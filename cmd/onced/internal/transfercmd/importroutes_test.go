@@ -5,33 +5,33 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // changeOf returns a list with a running route that has live keys, and one that a gateway asks for instead.
-func changeOf(service, match, setting, value string) []onced.RouteState {
-	route := onced.Route{Service: service, Name: match, Match: match, Settings: []onced.RouteSetting{
+func changeOf(service, match, setting, value string) []routelist.RouteState {
+	route := routelist.Route{Service: service, Name: match, Match: match, Settings: []routelist.RouteSetting{
 		{Name: "tenant", Value: "single"}, {Name: "secret", Value: "none"}, {Name: "scope", Value: "account"}, {Name: "key_from", Value: "header"}, {Name: "fingerprint", Value: "body"},
 	}}
-	old := onced.RouteState{Route: route, ID: route.Digest(), Status: onced.RouteActive, LiveUntil: 2000, SeenAt: 1000}
+	old := routelist.RouteState{Route: route, ID: route.Digest(), Status: routelist.RouteActive, LiveUntil: 2000, SeenAt: 1000}
 	route.Settings = slices.Clone(route.Settings)
-	route.Settings[slices.IndexFunc(route.Settings, func(s onced.RouteSetting) bool { return s.Name == setting })].Value = value
-	return []onced.RouteState{old, {Route: route, ID: route.Digest(), Status: onced.RouteWaiting, RefusedAt: 1000, Replaces: []string{old.ID}}}
+	route.Settings[slices.IndexFunc(route.Settings, func(s routelist.RouteSetting) bool { return s.Name == setting })].Value = value
+	return []routelist.RouteState{old, {Route: route, ID: route.Digest(), Status: routelist.RouteWaiting, RefusedAt: 1000, Replaces: []string{old.ID}}}
 }
 
-func listOf(states ...[]onced.RouteState) *onced.RouteList {
+func listOf(states ...[]routelist.RouteState) *routelist.RouteList {
 	all := slices.Concat(states...)
-	slices.SortFunc(all, func(a, b onced.RouteState) int { return strings.Compare(a.ID, b.ID) })
-	return &onced.RouteList{Now: 1000, Checked: true, Routes: slices.CompactFunc(all, func(a, b onced.RouteState) bool { return a.ID == b.ID })}
+	slices.SortFunc(all, func(a, b routelist.RouteState) int { return strings.Compare(a.ID, b.ID) })
+	return &routelist.RouteList{Now: 1000, Checked: true, Routes: slices.CompactFunc(all, func(a, b routelist.RouteState) bool { return a.ID == b.ID })}
 }
 
 func TestCheckAnnounced(t *testing.T) {
 	stopped := changeOf("", "POST /pay", "scope", "route")
-	stopped[0].SeenAt, stopped[1].SeenAt, stopped[1].Status = -1_000_000, 1000, onced.RouteActive
+	stopped[0].SeenAt, stopped[1].SeenAt, stopped[1].Status = -1_000_000, 1000, routelist.RouteActive
 	a, b := changeOf("a", "POST /pay", "scope", "route"), changeOf("b", "POST /pay", "scope", "route")
 	for name, c := range map[string]struct {
-		list *onced.RouteList
-		file onced.Route
+		list *routelist.RouteList
+		file routelist.Route
 		ok   bool
 	}{
 		"a new route":                    {listOf(), a[0].Route, true},

@@ -5,13 +5,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
 
 // importSettings imports the routes of an export, and warns about gateways that do not find its keys.
-func (c *importFlags) importSettings(a *cli.App, routes []onced.RouteState) error {
+func (c *importFlags) importSettings(a *cli.App, routes []routelist.RouteState) error {
 	if c.DryRun || len(routes) == 0 || a.Ctx.Err() != nil {
 		return nil
 	}
@@ -21,9 +22,9 @@ func (c *importFlags) importSettings(a *cli.App, routes []onced.RouteState) erro
 	}
 	defer cluster.Close(a.Ctx)
 	before, err := cluster.ListRoutes(a.Ctx)
-	for part := range slices.Chunk(routes, onced.MaxClaims) {
+	for part := range slices.Chunk(routes, routelist.MaxClaims) {
 		if err == nil {
-			_, err = cluster.Import(a.Ctx, onced.ImportRequest{Routes: part})
+			_, err = cluster.Import(a.Ctx, admin.ImportRequest{Routes: part})
 		}
 	}
 	const effect = "the settings of the routes were not imported, so the cluster does not refuse a gateway that would miss the imported keys"

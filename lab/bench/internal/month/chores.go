@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/harness"
 )
 
@@ -105,7 +105,7 @@ func (m *measurement) awaitVoter(ctx context.Context, n *harness.Node) error {
 			return fmt.Errorf("the new node ended: %w\n%s", n.Err(), n.LogTail(5))
 		}
 		status, _ := m.large.Status(ctx) // A busy node can miss the timeout.
-		if slices.ContainsFunc(status.Members, func(member onced.Member) bool { return member.ID == n.Name && member.Voter }) {
+		if slices.ContainsFunc(status.Members, func(member admin.Member) bool { return member.ID == n.Name && member.Voter }) {
 			return nil
 		}
 		if time.Now().Before(nextReport) {
