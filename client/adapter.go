@@ -112,7 +112,7 @@ func isServed(r *http.Request) bool { return r.Context().Value(http.ServerContex
 
 // warnOfAdapter logs once that the setup does not work, and returns the same as a problem.
 func (m *middleware) warnOfAdapter() *onced.Problem {
-	p := unavailable("the router's adapter hides the handler from onced's middleware; " +
+	p := onced.Problemf(onced.CodeUnavailable, "the router's adapter hides the handler from onced's middleware; " +
 		"wrap the whole router, as in protect(router) or protect(adaptor.FiberApp(app)), " +
 		"or mount a net/http handler with gin.WrapH or echo.WrapHandler")
 	m.adapterWarning.Do(func() { orDefaultLog(m.Logger).Error("client: " + p.Detail) })

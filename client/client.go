@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -12,20 +11,20 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/wire"
+	"github.com/onced/onced/internal/remote"
+	"github.com/onced/onced/internal/reports"
 )
 
 // Defaults of Config.
 const (
 	DefaultNode             = "http://127.0.0.1:8480"
-	DefaultTimeout          = 30 * time.Second
-	DefaultTryTimeout       = 5 * time.Second
-	DefaultMaxResponseBytes = 64 << 20
+	DefaultTimeout          = remote.DefaultTimeout
+	DefaultTryTimeout       = remote.DefaultTryTimeout
+	DefaultMaxResponseBytes = remote.DefaultMaxResponseBytes
 )
 
 // Config configures a Client. With the zero value, the nodes and the token come from the environment.
@@ -78,18 +77,18 @@ func (c Config) withEnvironment() (Config, error) {
 		return c, nil
 	}
 	var err error
-	if c.Nodes, err = checkNodes(strings.Split(cmp.Or(os.Getenv("ONCED_NODES"), DefaultNode), ",")); err != nil {
+	if c.Nodes, err = remote.CheckNodes(strings.Split(cmp.Or(os.Getenv("ONCED_NODES"), DefaultNode), ",")); err != nil {
 		return c, fmt.Errorf("ONCED_NODES: %w", err)
 	}
 	if c.Token == "" {
 		c.Token = strings.TrimSpace(os.Getenv("ONCED_TOKEN")) // A value from a file often ends with a newline.
-		if err := checkToken(c.Token); err != nil {
+		if err := remote.CheckToken(c.Token); err != nil {
 			return c, fmt.Errorf("ONCED_TOKEN: %w", err)
 		}
 	}
 	if c.ClusterID == "" {
 		c.ClusterID = strings.TrimSpace(os.Getenv("ONCED_CLUSTER_ID"))
-		if err := checkClusterID(c.ClusterID); err != nil {
+		if err := remote.CheckClusterID(c.ClusterID); err != nil {
 			return c, fmt.Errorf("ONCED_CLUSTER_ID: %w", err)
 		}
 	}
@@ -100,53 +99,6 @@ func (c Config) withEnvironment() (Config, error) {
 		}
 	}
 	return c, nil
-}
-
-func (c Config) withDefaults() Config {
-	if c.Timeout == 0 {
-		c.Timeout = DefaultTimeout
-	}
-	if c.TryTimeout == 0 {
-		c.TryTimeout = DefaultTryTimeout
-	}
-	if c.MaxResponseBytes == 0 {
-		c.MaxResponseBytes = DefaultMaxResponseBytes
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	return c
-}
-
-func (c Config) check() error {
-	if c.Timeout < 0 || c.TryTimeout < 0 || c.Rounds < 0 || c.MaxResponseBytes < 0 {
-		return errors.New("a timeout or limit is negative")
-	}
-	if c.Tenant != "" {
-		if err := onced.CheckTenant(c.Tenant); err != nil {
-			return errors.New(onced.AsProblem(err).Detail)
-		}
-	}
-	if c.RootCAs != nil && c.Transport != nil {
-		return errors.New("RootCAs and Transport cannot be combined")
-	}
-	return cmp.Or(checkClusterID(c.ClusterID), checkToken(c.Token))
-}
-
-func checkClusterID(id string) error {
-	if id != "" && !wire.IsClusterID(id) {
-		return fmt.Errorf("the cluster ID %.80q is invalid; expected the 32 hexadecimal digits that onced status shows", id)
-	}
-	return nil
-}
-
-func checkToken(token string) error {
-	for i := 0; i < len(token); i++ {
-		if b := token[i]; b <= 0x20 || b > 0x7E {
-			return fmt.Errorf("the token has byte 0x%02X at position %d; expected printable ASCII without spaces", b, i)
-		}
-	}
-	return nil
 }
 
 // Client is a onced.Keeper that uses the HTTP API of a cluster. It sends its calls to the leader, because a
@@ -167,36 +119,25 @@ func checkToken(token string) error {
 // A Client is safe for concurrent use. It does not send ReserveRequest.MaxKeys, because the nodes determine
 // the quota. The records that it returns contain only the fields that the API returns for the call.
 type Client struct {
-	Config
-	nodes     []string
-	transport http.RoundTripper
-	traceable bool // the transport reports when it gets a connection
-	token     atomic.Pointer[string]
-	binding   *binding
-	lanes     map[string]*nodeLanes // by node
+	reporter // for the middleware, also if a keeper embeds the Client
 
-	current     atomic.Int64   // the index of the node that gets the next call
-	respondedAt []atomic.Int64 // when each node last decided a call, in Unix nanoseconds
-	loggedAt    atomic.Int64   // when a failover was last logged, in Unix nanoseconds
-	search      leaderSearch
-	watches     sync.Map // a *nodeWatch by the index of its node
-
-	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
-	background background   // the search for the leader and the checks
-	resumers   background   // the pollers of named operations
-	requests   running      // of the middleware
-	tally      tally        // of the middleware
-	patterns   sync.Map     // of the middleware; see watchPatterns
-
-	mu         sync.Mutex
-	closed     bool
-	cancels    int           // the cancels that are running in the background
-	done       chan struct{} // closed when closed is true and cancels is 0
-	cancelsCtx context.Context
-	stop       context.CancelFunc // ends cancelsCtx
+	cluster   *remote.Client
+	onUnknown func(UnknownOutcome)
+	lookups   *remote.Background // the pollers of lookups
+	resumers  *remote.Background // the pollers of named operations
+	requests  running            // of the middleware
+	tally     tally              // of the middleware
+	patterns  sync.Map           // of the middleware; see watchPatterns
 }
 
-var _ onced.Keeper = (*Client)(nil)
+type reporter = reports.Reporter
+
+var (
+	_ onced.Keeper  = (*Client)(nil)
+	_ onced.Lookups = (*Client)(nil)
+	_ onced.Guards  = (*Client)(nil)
+	_ onced.Eraser  = (*Client)(nil)
+)
 
 // New returns a Client. It does not connect to the cluster yet.
 func New(cfg Config) (*Client, error) {
@@ -204,42 +145,31 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := checkNodes(cfg.Nodes)
+	cluster, err := remote.New(remote.Config{
+		Nodes:            cfg.Nodes,
+		Token:            cfg.Token,
+		ClusterID:        cfg.ClusterID,
+		RootCAs:          cfg.RootCAs,
+		Tenant:           cfg.Tenant,
+		Timeout:          cfg.Timeout,
+		TryTimeout:       cfg.TryTimeout,
+		Rounds:           cfg.Rounds,
+		MaxResponseBytes: cfg.MaxResponseBytes,
+		Transport:        cfg.Transport,
+		Logger:           cfg.Logger,
+		IsNested:         isNested,
+	})
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.check(); err != nil {
-		return nil, err
-	}
-	c := &Client{Config: cfg.withDefaults(), nodes: nodes, transport: cfg.Transport, binding: newBinding(cfg.ClusterID)}
-	if c.transport == nil {
-		c.transport = NewTransport(cfg.RootCAs)
-	}
-	transport, ok := c.transport.(*http.Transport)
-	c.traceable = ok
-	// A check is useless if there is no other node. It is misleading if it has to wait for a connection.
-	if len(nodes) > 1 && (!ok || transport.MaxConnsPerHost == 0) {
-		for _, node := range nodes {
-			c.checks = append(c.checks, &nodeCheck{client: c, node: node})
-		}
-	}
-	c.lanes = newLanes(c)
-	c.respondedAt = make([]atomic.Int64, len(nodes))
-	c.token.Store(&cfg.Token)
-	c.tally.reporter = c
-	c.cancelsCtx, c.stop = context.WithCancel(context.Background())
-	c.background.ctx, c.background.stop = context.WithCancel(context.Background())
-	c.resumers.ctx, c.resumers.stop = context.WithCancel(context.Background())
-	return c, nil
-}
-
-// UseToken replaces the token. It returns an error and keeps the old one if the new one is invalid.
-func (c *Client) UseToken(token string) error {
-	if err := checkToken(token); err != nil {
-		return err
-	}
-	c.token.Store(&token)
-	return nil
+	return &Client{
+		reporter:  cluster,
+		cluster:   cluster,
+		onUnknown: cfg.OnUnknown,
+		lookups:   remote.NewBackground(),
+		resumers:  remote.NewBackground(),
+		tally:     tally{reporter: cluster},
+	}, nil
 }
 
 // Close waits until the operations of Middleware and Once with this Client have ended, and the Client has canceled all
@@ -249,57 +179,93 @@ func (c *Client) UseToken(token string) error {
 //
 // Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {
-	c.resumers.close()
-	err := c.requests.wait(ctx)
+	c.resumers.Close()
+	waitErr := c.requests.wait(ctx)
 	c.tally.close(ctx)
-	c.background.close()
-	c.mu.Lock()
-	if !c.closed {
-		c.closed, c.done = true, make(chan struct{})
-		if c.cancels == 0 {
-			close(c.done)
-		}
-	}
-	done, pending := c.done, c.cancels > 0
-	c.mu.Unlock()
-	if pending {
-		select {
-		case <-done:
-		case <-ctx.Done():
-			err = cmp.Or(err, fmt.Errorf("canceling reserves: %w", ctx.Err()))
-		}
-	}
-	c.stop()
-	<-done
-	if transport, ok := c.transport.(*http.Transport); ok && c.Transport == nil {
-		transport.CloseIdleConnections()
-	}
-	return err
+	c.lookups.Close()
+	closeErr := c.cluster.Close(ctx)
+	return cmp.Or(waitErr, closeErr)
 }
 
-// background runs functions that must end when the Client is closed.
-type background struct {
-	mu   sync.Mutex
-	ctx  context.Context
-	stop context.CancelFunc // ends ctx, and with it the functions
-	done sync.WaitGroup
+// UseToken replaces the token. It returns an error and keeps the old one if the new one is invalid.
+func (c *Client) UseToken(token string) error { return c.cluster.UseToken(token) }
+
+// ClusterID returns the ID of the cluster that the Client uses, or "" if it has not chosen one yet.
+func (c *Client) ClusterID() string {
+	return c.cluster.ClusterID()
 }
 
-// run starts f in a new goroutine. It returns false if the Client is closed.
-func (b *background) run(f func()) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ctx.Err() != nil {
-		return false
-	}
-	b.done.Go(f)
-	return true
+// Ready returns nil if a node of the Client's cluster is ready and accepts the Client's token. With allTenants, the token must also
+// allow calls for any tenant. The problem is CodeUnauthenticated or CodeForbidden if a node rejects the
+// token, else CodeUnavailable.
+func (c *Client) Ready(ctx context.Context, allTenants bool) error {
+	return c.cluster.Ready(ctx, allTenants)
 }
 
-// close ends the running functions and prevents new ones.
-func (b *background) close() {
-	b.mu.Lock()
-	b.stop()
-	b.mu.Unlock()
-	b.done.Wait()
+// Reserve implements onced.Keeper. If the call fails and the Client generated the owner, the Client cancels
+// the owner in the background, so that no reservation remains. The call also fails if the lease may have
+// expired before the Client received the reservation, because the operation must not start then (spec §3.3).
+func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	return c.cluster.Reserve(ctx, r)
+}
+
+// Complete implements onced.Keeper.
+func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.Record, error) {
+	return c.cluster.Complete(ctx, r)
+}
+
+// Release implements onced.Keeper.
+func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
+	return c.cluster.Release(ctx, r)
+}
+
+// Renew implements onced.Keeper.
+func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record, error) {
+	return c.cluster.Renew(ctx, r)
+}
+
+// Resolve implements onced.Keeper.
+func (c *Client) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Record, error) {
+	return c.cluster.Resolve(ctx, r)
+}
+
+// Forget implements onced.Keeper.
+func (c *Client) Forget(ctx context.Context, r onced.ForgetRequest) error {
+	return c.cluster.Forget(ctx, r)
+}
+
+// Get implements onced.Keeper.
+func (c *Client) Get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
+	return c.cluster.Get(ctx, r)
+}
+
+// List implements onced.Keeper.
+func (c *Client) List(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
+	return c.cluster.List(ctx, r)
+}
+
+// Questions implements onced.Lookups. The Client's token determines whose records are searched.
+func (c *Client) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.QuestionsResult, error) {
+	return c.cluster.Questions(ctx, r)
+}
+
+// Answer implements onced.Lookups.
+func (c *Client) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
+	return c.cluster.Answer(ctx, r)
+}
+
+// Allow implements onced.Guards. It needs the role operator.
+func (c *Client) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
+	return c.cluster.Allow(ctx, r)
+}
+
+// Erase implements onced.Eraser. It needs the role operator.
+func (c *Client) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseResult, error) {
+	return c.cluster.Erase(ctx, r)
+}
+
+// AwaitPurge implements onced.Eraser, but returns after two seconds even if nodes are still working. It needs the role
+// operator.
+func (c *Client) AwaitPurge(ctx context.Context) (onced.PurgeStatus, error) {
+	return c.cluster.AwaitPurge(ctx)
 }

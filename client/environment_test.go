@@ -48,8 +48,8 @@ func TestEnvironment(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer finish(t, k, n)
-				if !slices.Equal(k.Nodes, c.wantNodes) {
-					t.Errorf("nodes are %q, want %q", k.Nodes, c.wantNodes)
+				if !slices.Equal(k.Settings().Nodes, c.wantNodes) {
+					t.Errorf("nodes are %q, want %q", k.Settings().Nodes, c.wantNodes)
 				}
 				if _, err := k.Reserve(t.Context(), reserveOf("k")); err != nil {
 					t.Fatal(err)
@@ -97,7 +97,7 @@ func TestAuthorityFromEnvironment(t *testing.T) {
 	} {
 		t.Setenv("ONCED_NODES", c.nodes)
 		t.Setenv("ONCED_CA", c.file)
-		if k, err := client.New(c.cfg); err != nil || !k.RootCAs.Equal(c.want) {
+		if k, err := client.New(c.cfg); err != nil || !k.Settings().RootCAs.Equal(c.want) {
 			t.Errorf("%+v: the client has other authorities; error: %v", c, err)
 		}
 	}

@@ -262,11 +262,11 @@ func isProtected(r *http.Request, id onced.ID) bool {
 func (o *operation) checkRecovery() error {
 	if isProtected(o.r, o.id) {
 		if outer := o.r.Context().Value(operationKey{}).(*operation); outer.Steps != o.Steps || outer.LookupName != o.LookupName {
-			return unavailable("the request passes through the middleware twice, with different Steps or Lookup; use it only once")
+			return onced.Problemf(onced.CodeUnavailable, "the request passes through the middleware twice, with different Steps or Lookup; use it only once")
 		}
 	}
 	if o.answerer != nil && !slices.Contains(o.lookupScopes, o.id.Scope) {
-		return unavailable("the scope %q is missing in Options.LookupScopes", o.id.Scope)
+		return onced.Problemf(onced.CodeUnavailable, "the scope %q is missing in Options.LookupScopes", o.id.Scope)
 	}
 	return nil
 }

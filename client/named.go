@@ -250,7 +250,7 @@ func (t *task) reserveNamed(ctx context.Context) (onced.ReserveResult, error) {
 		if shouldLog(err) {
 			t.Log.Error("client: the key of a named operation could not be reserved", "error", err)
 		}
-		p := unavailable("The request may or may not be stored. Repeat it with the same key.")
+		p := onced.Problemf(onced.CodeUnavailable, "The request may or may not be stored. Repeat it with the same key.")
 		p.RetryAfter = max(onced.AsProblem(err).RetryAfter, time.Second)
 		err = withCause(p, err)
 	}

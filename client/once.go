@@ -205,7 +205,7 @@ func (o OnceOptions[T]) subject() (*onced.Subject, error) {
 // loggerOf returns log or, if it is nil, the logger of the keeper.
 func loggerOf(keeper onced.Keeper, log *slog.Logger) *slog.Logger {
 	if c, ok := keeper.(*Client); ok {
-		return cmp.Or(log, c.Logger)
+		return cmp.Or(log, c.cluster.Logger)
 	}
 	return cmp.Or(log, slog.New(slog.DiscardHandler))
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/remote"
 )
 
 const (
@@ -48,7 +49,7 @@ type poller struct {
 // tableOf returns a value that is the same for keepers that use the same keys.
 func tableOf(keeper onced.Keeper) any {
 	if c, ok := keeper.(*Client); ok {
-		return fmt.Sprint(slices.Sorted(slices.Values(c.nodes)))
+		return fmt.Sprint(slices.Sorted(slices.Values(c.cluster.NodeURLs())))
 	}
 	if !reflect.ValueOf(keeper).Comparable() {
 		return reflect.TypeOf(keeper)
@@ -85,13 +86,13 @@ func (p *poller) start(ctx context.Context, keeper onced.Keeper) {
 	pollers.names[p.lookupName], p.lifetimes = p, [2]context.Context{ctx, ctx}
 	context.AfterFunc(ctx, p.forget)
 	if c, ok := keeper.(*Client); ok {
-		group := &c.background
+		group := c.lookups
 		if p.operations {
-			group = &c.resumers
+			group = c.resumers
 		}
-		p.lifetimes[1] = group.ctx
-		context.AfterFunc(group.ctx, p.forget)
-		group.run(p.run)
+		p.lifetimes[1] = group.Context()
+		context.AfterFunc(group.Context(), p.forget)
+		group.Run(p.run)
 	} else if p.firstPause >= 0 {
 		go p.run()
 	}
@@ -112,7 +113,7 @@ func (p *poller) run() {
 	ctx, cancel := context.WithCancel(p.lifetimes[0])
 	defer cancel()
 	defer context.AfterFunc(p.lifetimes[1], cancel)()
-	if p.firstPause < 0 || !sleep(ctx, p.firstPause) {
+	if p.firstPause < 0 || !remote.Sleep(ctx, p.firstPause) {
 		return
 	}
 	for failures := 0; !p.stopped(); {

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/certtest"
 	"github.com/onced/onced/lab/testenv"
@@ -111,11 +112,11 @@ func TestUntrustedCertificate(t *testing.T) {
 }
 
 func TestParseNodes(t *testing.T) {
-	nodes, err := client.ParseNodes("http://n1:1/, https://n2")
+	nodes, err := remote.ParseNodes("http://n1:1/, https://n2")
 	if err != nil || len(nodes) != 2 || nodes[0] != "http://n1:1" || nodes[1] != "https://n2" {
 		t.Errorf("%q, %v", nodes, err)
 	}
-	if _, err := client.ParseNodes("http://n1:1,"); err == nil || !strings.Contains(err.Error(), "expected http://HOST:PORT") {
+	if _, err := remote.ParseNodes("http://n1:1,"); err == nil || !strings.Contains(err.Error(), "expected http://HOST:PORT") {
 		t.Errorf("%v", err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -77,4 +78,12 @@ func (o *operation) releasesDecline() bool {
 	}
 	o.Logger.Warn("client: a response is stored as final, although a guard in its handler has advised to wait; respond with WriteRefusal")
 	return false
+}
+
+var refusalLoggedAt atomic.Int64 // in Unix seconds
+
+// shouldLog reports whether to log a failed reserve. Keys that are turned away get one line per second.
+func shouldLog(err error) bool {
+	now := time.Now().Unix()
+	return onced.AsProblem(err).Refused == "" || refusalLoggedAt.Swap(now) != now
 }

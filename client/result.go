@@ -43,7 +43,7 @@ func resultOf[T any](r *onced.Response) (T, error) {
 	var result, none T
 	switch {
 	case r == nil:
-		return none, unavailable("the operation is completed, but its result could not be read")
+		return none, onced.Problemf(onced.CodeUnavailable, "the operation is completed, but its result could not be read")
 	case r.IsErased():
 		return none, notKept("was erased")
 	case r.BodyOmitted && slices.Contains(r.Headers, unencodable):

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/remote"
 )
 
 const (
@@ -65,7 +66,7 @@ func Send(c *http.Client, r *http.Request, key string) (*http.Response, error) {
 		if problem == nil {
 			return response, nil
 		}
-		if !repeat || !sleep(ctx, cmp.Or(problem.RetryAfter, delay/2+rand.N(delay/2))) {
+		if !repeat || !remote.Sleep(ctx, cmp.Or(problem.RetryAfter, delay/2+rand.N(delay/2))) {
 			if err := r.Context().Err(); err != nil {
 				return nil, fmt.Errorf("%w: %w", problem, err)
 			}
@@ -149,7 +150,7 @@ func assess(status int, h http.Header, body []byte) (p *onced.Problem, repeat bo
 		p = outcomeUnknown("the response (%d) has no Idempotency-Replayed header; check that onced protects the route", status)
 		repeat = status >= 500 || status == http.StatusTooManyRequests
 	}
-	p.RetryAfter = retryAfter(h, onced.MaxRetention)
+	p.RetryAfter = remote.RetryAfter(h, onced.MaxRetention)
 	return p, repeat
 }
 

@@ -93,7 +93,7 @@ func (n *notifier) ended(reservation onced.Record, e protect.Ending, onLapse onc
 // send calls OnUnknown in the background, unless it was already called for the attempt with the token.
 func (n notifier) send(token onced.Token, u UnknownOutcome) {
 	if c, ok := n.keeper.(*Client); ok && n.onUnknown == nil {
-		n.onUnknown = c.OnUnknown
+		n.onUnknown = c.onUnknown
 	}
 	if n.onUnknown == nil {
 		return

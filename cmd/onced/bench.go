@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/terminal"
 )
 
@@ -68,10 +68,10 @@ func (c *benchCommand) connect(b *harness.Bench) (closeClient func(), err error)
 	if err != nil {
 		return nil, err
 	}
-	transport := client.NewTransport(cfg.RootCAs)
+	transport := remote.NewTransport(cfg.RootCAs)
 	transport.MaxIdleConnsPerHost = max(transport.MaxIdleConnsPerHost, c.Concurrency)
 	cfg.RootCAs, cfg.Transport, cfg.Rounds = nil, transport, 0
-	k, err := client.New(cfg)
+	k, err := remote.New(cfg)
 	if err != nil {
 		return nil, err
 	}

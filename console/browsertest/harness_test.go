@@ -24,8 +24,8 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -91,7 +91,7 @@ func requireChromium(t *testing.T) {
 // cluster is a cluster of three nodes. Its tokens belong to the tenant acme.
 type cluster struct {
 	*harness.Cluster
-	*client.Client // an operator, to create records
+	*remote.Client // an operator, to create records
 	t              *testing.T
 	payments       *payments // behind the gateways
 	tokensFile     string
@@ -127,7 +127,7 @@ func startCluster(t *testing.T) *cluster {
 	}})
 	c.must(err)
 	t.Cleanup(func() { c.Kill() })
-	c.Client, err = client.New(client.Config{Nodes: c.URLs(), Token: c.operator})
+	c.Client, err = remote.New(remote.Config{Nodes: c.URLs(), Token: c.operator})
 	c.must(err)
 	c.must(c.Start())
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)

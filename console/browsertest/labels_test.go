@@ -16,8 +16,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/remote"
 )
 
 const (
@@ -58,7 +58,7 @@ func (c *cluster) chargeTwice(tenant, order string) {
 // load imports n completed payments. place returns the tenant and the order of each.
 func (c *cluster) load(n int, place func(i int) (tenant, order string)) {
 	c.t.Helper()
-	k, err := client.New(client.Config{Nodes: c.URLs(), Token: c.operator, Timeout: 5 * time.Minute, TryTimeout: timeout})
+	k, err := remote.New(remote.Config{Nodes: c.URLs(), Token: c.operator, Timeout: 5 * time.Minute, TryTimeout: timeout})
 	c.must(err)
 	var next atomic.Int64
 	var workers sync.WaitGroup

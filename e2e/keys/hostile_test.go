@@ -22,9 +22,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/wire"
@@ -46,7 +46,7 @@ func storeHostileTexts(t *testing.T, api, redisAddr string) map[onced.Key]*onced
 			t.Fatal(err)
 		}
 	}
-	k, err := client.New(client.Config{Nodes: []string{api}, Timeout: rig.Timeout})
+	k, err := remote.New(remote.Config{Nodes: []string{api}, Timeout: rig.Timeout})
 	must(k, err)
 	defer k.Close(t.Context())
 	responses := map[onced.Key]*onced.Response{
@@ -86,7 +86,7 @@ func storeHostileTexts(t *testing.T, api, redisAddr string) map[onced.Key]*onced
 
 // claimHostileRoute returns the digest of the route. The cluster refuses a second setting, which would hide the key of the first.
 func claimHostileRoute(t *testing.T, api, setting string) string {
-	k, err := client.New(client.Config{Nodes: []string{api}, Timeout: rig.Timeout})
+	k, err := remote.New(remote.Config{Nodes: []string{api}, Timeout: rig.Timeout})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -124,7 +124,7 @@ var plantedMistakes = []struct{ file, before, code string }{
 		}`},
 }
 
-const plantedHelpers = `package client
+const plantedHelpers = `package remote
 import ("bytes"; "os")
 func planted(name string) bool { return os.Getenv("MISTAKE") == name }
 func withNewOwner(body []byte) []byte { return bytes.Replace(body, []byte("\"owner\":\""), []byte("\"owner\":\"new"), 1) }
@@ -133,22 +133,22 @@ func withNewOwner(body []byte) []byte { return bytes.Replace(body, []byte("\"own
 // plantMistakes returns a file for go build -overlay.
 func plantMistakes(t *testing.T) string {
 	t.Helper()
-	const client = "../../client"
+	const remote = "../../internal/remote"
 	sources := map[string]string{"planted.go": plantedHelpers}
 	for _, m := range plantedMistakes {
 		if sources[m.file] == "" {
-			source, err := os.ReadFile(filepath.Join(client, m.file))
+			source, err := os.ReadFile(filepath.Join(remote, m.file))
 			must(t, err)
 			sources[m.file] = string(source)
 		}
 		if strings.Count(sources[m.file], m.before) != 1 {
-			t.Fatalf("client/%s no longer contains %q exactly once", m.file, m.before)
+			t.Fatalf("internal/remote/%s no longer contains %q exactly once", m.file, m.before)
 		}
 		sources[m.file] = strings.Replace(sources[m.file], m.before, m.code+"\n"+m.before, 1)
 	}
 	dir, replacements := t.TempDir(), map[string]string{}
 	for name, source := range sources {
-		replacements[filepath.Join(client, name)] = filepath.Join(dir, name)
+		replacements[filepath.Join(remote, name)] = filepath.Join(dir, name)
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(source), 0o600))
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replacements})

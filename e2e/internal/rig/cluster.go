@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -101,9 +101,9 @@ func (c *Cluster) AwaitLeader(except ...*harness.Node) *harness.Node {
 }
 
 // Client returns a client of some nodes. With rounds = 1, it tries each node only once.
-func (c *Cluster) Client(urls []string, rounds int) *client.Client {
+func (c *Cluster) Client(urls []string, rounds int) *remote.Client {
 	c.T.Helper()
-	k, err := client.New(client.Config{Nodes: urls, Rounds: rounds, Timeout: Timeout, Tenant: "acme"})
+	k, err := remote.New(remote.Config{Nodes: urls, Rounds: rounds, Timeout: Timeout, Tenant: "acme"})
 	c.Must(err)
 	c.T.Cleanup(func() {
 		ctx, cancel := context.WithCancel(context.Background())

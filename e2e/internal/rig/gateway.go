@@ -13,8 +13,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 )
 
 // LaunchGateway starts a gateway without a node that protects POST /{path}. It does not wait for it.
@@ -114,7 +114,7 @@ func AwaitCounts(t *testing.T, n *harness.Node, want map[string]float64) {
 // WaitForRoute waits until the cluster remembers a route.
 func WaitForRoute(t *testing.T, api, token string) {
 	t.Helper()
-	k, err := client.New(client.Config{Nodes: []string{api}, Token: token})
+	k, err := remote.New(remote.Config{Nodes: []string{api}, Token: token})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,20 +10,20 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/wire"
 )
 
 // Orders runs guarded operations and commands.
 type Orders struct {
 	Shop
-	*client.Client
+	*remote.Client
 }
 
 // OrdersAt returns Orders for a node. The token may be empty.
 func OrdersAt(t *testing.T, api, token string) Orders {
 	t.Helper()
-	k, err := client.New(client.Config{Nodes: []string{api}, Token: token})
+	k, err := remote.New(remote.Config{Nodes: []string{api}, Token: token})
 	if err != nil {
 		t.Fatal(err)
 	}

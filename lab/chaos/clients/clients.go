@@ -17,8 +17,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/chaos/internal/billing"
 )
@@ -52,7 +52,7 @@ type Clients struct {
 
 // Run runs the clients until ctx ends and they have finished their operations.
 func (c *Clients) Run(ctx context.Context) {
-	transport := client.NewTransport(nil)
+	transport := remote.NewTransport(nil)
 	defer transport.CloseIdleConnections()
 	c.http = &http.Client{Transport: transport}
 	c.tokens, c.lastValue = map[string][]uint64{}, map[string]string{}

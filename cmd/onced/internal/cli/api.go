@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -45,7 +45,7 @@ func (c *ClusterFlags) JSON() bool { return c.Output == "json" }
 
 // connection returns the nodes' base URLs and the certificate authorities.
 func (c *ClusterFlags) connection() ([]string, *x509.CertPool, error) {
-	nodes, err := client.ParseNodes(c.Nodes)
+	nodes, err := remote.ParseNodes(c.Nodes)
 	if err != nil {
 		return nil, nil, Refuse(fmt.Errorf("--nodes: %w", err))
 	}
@@ -58,9 +58,9 @@ func (c *ClusterFlags) connection() ([]string, *x509.CertPool, error) {
 
 // ClientConfig returns the configuration of a client that tries every node once. After WithClient or TryNodes, it is for
 // the cluster that they have chosen.
-func (c *ClusterFlags) ClientConfig() (client.Config, error) {
+func (c *ClusterFlags) ClientConfig() (remote.Config, error) {
 	nodes, roots, err := c.connection()
-	return client.Config{Nodes: nodes, ClusterID: c.ClusterID, Token: c.Token, RootCAs: roots, Tenant: c.Tenant, Rounds: 1, Timeout: KeyTimeout}, err
+	return remote.Config{Nodes: nodes, ClusterID: c.ClusterID, Token: c.Token, RootCAs: roots, Tenant: c.Tenant, Rounds: 1, Timeout: KeyTimeout}, err
 }
 
 // WithClient calls do with a client of the cluster.
@@ -72,7 +72,7 @@ func (c *ClusterFlags) WithClient(a *App, do func(ctx context.Context, k KeyClie
 	if err != nil {
 		return err
 	}
-	k, err := client.New(cfg)
+	k, err := remote.New(cfg)
 	if err != nil {
 		return Refuse(err)
 	}
@@ -109,7 +109,7 @@ func (c *ClusterFlags) NodeAPIs() ([]NodeAPI, error) {
 		return nil, err
 	}
 	h := &http.Client{
-		Transport: client.NewTransport(roots),
+		Transport: remote.NewTransport(roots),
 		// A redirect could send the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

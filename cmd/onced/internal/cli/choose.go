@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
-	"github.com/onced/onced/internal/choice"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -24,7 +24,7 @@ type Survey struct {
 	Errs     []error // why an address has not sent its status
 	Pin      string  // --cluster-id
 
-	seen choice.Sightings // from the headers of responses, which need no token; nil = not sampled
+	seen remote.Sightings // from the headers of responses, which need no token; nil = not sampled
 }
 
 // Survey asks all addresses for their cluster and their status.
@@ -38,10 +38,10 @@ func (c *ClusterFlags) survey(ctx context.Context, withStatus bool) (Survey, err
 	if c.ClusterID = strings.TrimSpace(c.ClusterID); c.ClusterID != "" && !wire.IsClusterID(c.ClusterID) {
 		return Survey{}, Refuse(fmt.Errorf("--cluster-id or ONCED_CLUSTER_ID: %.80q is invalid; use the 32 hexadecimal digits exactly as onced status shows them", c.ClusterID))
 	}
-	s := Survey{nodes, make([]admin.ClusterStatus, len(nodes)), make([]error, len(nodes)), c.ClusterID, make(choice.Sightings, len(nodes))}
+	s := Survey{nodes, make([]admin.ClusterStatus, len(nodes)), make([]error, len(nodes)), c.ClusterID, make(remote.Sightings, len(nodes))}
 	var probes sync.WaitGroup
 	for i, node := range nodes {
-		probes.Go(func() { s.seen[i] = choice.Sample(nil, func() wire.Identity { return node.probe(ctx) }) })
+		probes.Go(func() { s.seen[i] = remote.Sample(nil, func() wire.Identity { return node.probe(ctx) }) })
 	}
 	if withStatus {
 		s.Statuses, s.Errs = GetAll[admin.ClusterStatus](ctx, nodes, "/v1/cluster")
@@ -75,13 +75,13 @@ func (s Survey) clustersAt(i int) []wire.Identity {
 	if s.Errs[i] != nil {
 		return nil
 	}
-	return choice.Add(nil, wire.Identity{Cluster: s.Statuses[i].ClusterID, Members: len(s.Statuses[i].Members)})
+	return remote.AddSighting(nil, wire.Identity{Cluster: s.Statuses[i].ClusterID, Members: len(s.Statuses[i].Members)})
 }
 
 // Choose returns the cluster that a client with the same list would use, or "" if no address names a cluster. It returns
 // a refusal if addresses name clusters, but none of them may be used.
 func (s Survey) Choose() (clusterID string, _ error) {
-	var seen choice.Sightings
+	var seen remote.Sightings
 	var urls []string
 	var silent []error
 	for i, node := range s.Nodes {

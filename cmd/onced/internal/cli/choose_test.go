@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/onced/onced/internal/choice"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -36,7 +36,7 @@ func TestChoiceFollowsVectors(t *testing.T) {
 		step, s := c.Steps[0], Survey{Pin: c.Pin}
 		for i, nodes := range step.Nodes {
 			calls := 0
-			s.seen = append(s.seen, choice.Sample(nil, func() wire.Identity {
+			s.seen = append(s.seen, remote.Sample(nil, func() wire.Identity {
 				if calls++; len(nodes) == 0 {
 					return wire.Identity{}
 				}

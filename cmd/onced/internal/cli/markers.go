@@ -6,13 +6,13 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/remote"
 )
 
 // KeyClient is a client for operators. For them, the markers of the Redis port are records like all others.
 type KeyClient struct {
-	*client.Client
+	*remote.Client
 	Limits func() tokenLimits
 }
 

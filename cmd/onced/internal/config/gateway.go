@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -64,7 +64,7 @@ func LoadGateway(parsed Gateway, isSet func(flag string) bool) (_ Gateway, err e
 	if err := completeGateway(g.Gateway, &g.GatewayAddr, &g.DrainTimeout); err != nil {
 		return Gateway{}, err
 	}
-	if g.NodeList, err = client.ParseNodes(g.Nodes); err != nil {
+	if g.NodeList, err = remote.ParseNodes(g.Nodes); err != nil {
 		return Gateway{}, fmt.Errorf("nodes: %w", err)
 	}
 	return g, g.check()

@@ -12,8 +12,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/terminal"
 )
 
@@ -174,7 +174,7 @@ func (d *demo) withOnced(ctx context.Context, r *report) error {
 	}
 	ledger := d.provider.Ledger()
 	r.with = newColumn(&w, results, ledger)
-	cluster, err := client.New(client.Config{Nodes: d.cluster.URLs()})
+	cluster, err := remote.New(remote.Config{Nodes: d.cluster.URLs()})
 	if err != nil {
 		return err
 	}

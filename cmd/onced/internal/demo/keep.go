@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/remote"
 )
 
 const (
@@ -38,7 +38,7 @@ func (d *demo) keep(ctx context.Context) {
 // loseRefund acts as an application that loses the connection to its bank during a refund. No lookup settles the
 // outcome, so that users can try to settle it themselves.
 func (d *demo) loseRefund(ctx context.Context) error {
-	cluster, err := client.New(client.Config{Nodes: d.cluster.URLs()})
+	cluster, err := remote.New(remote.Config{Nodes: d.cluster.URLs()})
 	if err != nil {
 		return err
 	}

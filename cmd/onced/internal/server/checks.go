@@ -40,7 +40,7 @@ func (h *healthChecks) record(r *http.Request, now time.Time) {
 	agent := r.UserAgent()
 	fromGo := strings.HasPrefix(agent, "Go-http-client/")
 	if fromGo && r.Header.Get("Accept-Encoding") == "" {
-		return // Only client.NewTransport turns compression off. Its users switch nodes by themselves.
+		return // Only remote.NewTransport turns compression off. Its users switch nodes by themselves.
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	from := checker{host, r.URL.Path}

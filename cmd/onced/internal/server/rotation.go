@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -72,7 +72,7 @@ func (s *nodeServer) trust() *admin.Trust {
 
 // newTransport returns a transport to the nodes that follows the reloads of ca.
 func (g *standaloneGateway) newTransport() *http.Transport {
-	t := client.NewTransport(nil)
+	t := remote.NewTransport(nil)
 	if g.dialer != nil {
 		t.DialTLSContext = g.dialer.DialContext
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/tracing"
@@ -21,6 +20,7 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/logs"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/wire"
 )
@@ -41,7 +41,7 @@ type standaloneGateway struct {
 	findings  *logs.Findings
 	dialer    *certificate.Dialer // nil without ca
 	transport *http.Transport     // of cluster
-	cluster   *client.Client
+	cluster   *remote.Client
 	reports   *reports.Sender // nil until the gateway serves
 
 	readiness struct {
@@ -88,7 +88,7 @@ func (g *standaloneGateway) certificates() []admin.Certificate { return g.gatewa
 
 func (g *standaloneGateway) open(context.Context) (err error) {
 	g.transport = g.newTransport()
-	g.cluster, err = client.New(client.Config{
+	g.cluster, err = remote.New(remote.Config{
 		Nodes: g.settings.NodeList, ClusterID: g.settings.ClusterID, Token: *g.token.Load(), Transport: g.transport, Logger: g.log,
 		Timeout:    g.settings.RequestTimeout,
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/internal/wire"
@@ -144,7 +144,7 @@ func (c *Export) appendLine(lines []byte, item *admin.Item, routes []routelist.R
 
 // transferClient returns a client that repeats its calls during an election, and the ID of the cluster. It fails
 // immediately if no node responds.
-func transferClient(a *cli.App, c cli.ClusterFlags) (_ *client.Client, clusterID string, _ error) {
+func transferClient(a *cli.App, c cli.ClusterFlags) (_ *remote.Client, clusterID string, _ error) {
 	c.Tenant = "" // Each item names its tenant.
 	var status admin.ClusterStatus
 	if err := c.TryNodes(a, func(n cli.NodeAPI) error { return n.Call(a.Ctx, http.MethodGet, "/v1/cluster", nil, &status) }); err != nil {
@@ -155,7 +155,7 @@ func transferClient(a *cli.App, c cli.ClusterFlags) (_ *client.Client, clusterID
 		return nil, "", err
 	}
 	cfg.Rounds, cfg.Timeout, cfg.TryTimeout = 0, time.Minute, cli.KeyTimeout
-	k, err := client.New(cfg)
+	k, err := remote.New(cfg)
 	if err != nil {
 		return nil, "", cli.Refuse(err)
 	}

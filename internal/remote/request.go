@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"bytes"
@@ -202,7 +202,7 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 func decodeFailure(node string, response wire.Result, h http.Header) *failure {
 	p := wire.DecodeProblem(response.Body, response.Status)
 	if p.RetryAfter == 0 {
-		p.RetryAfter = retryAfter(h, time.Hour)
+		p.RetryAfter = RetryAfter(h, time.Hour)
 	}
 	if p.Code != onced.CodeUnavailable || p.Advice() == onced.RetryStop || p.Refused != "" {
 		return &failure{problem: p, final: true, status: response.Status}
@@ -215,9 +215,9 @@ func decodeFailure(node string, response wire.Result, h http.Header) *failure {
 	return &failure{problem: p, final: final, status: response.Status}
 }
 
-// retryAfter returns the value of a Retry-After header, but at most limit. It returns 0 if the header does not contain a
+// RetryAfter returns the value of a Retry-After header, but at most limit. It returns 0 if the header does not contain a
 // positive number of seconds.
-func retryAfter(h http.Header, limit time.Duration) time.Duration {
+func RetryAfter(h http.Header, limit time.Duration) time.Duration {
 	seconds, err := strconv.Atoi(h.Get("Retry-After"))
 	if err != nil || seconds <= 0 {
 		return 0

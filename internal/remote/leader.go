@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -53,7 +53,7 @@ func (s *leaderSearch) end() {
 // and later calls start with the leader. Until then, they continue to use the follower.
 func (c *Client) findLeader(follower int) {
 	if len(c.nodes) > 1 && c.current.Load() == int64(follower) && c.search.begin() {
-		c.background.run(func() {
+		c.background.Run(func() {
 			defer c.search.end()
 			c.probeOthers(follower)
 		})

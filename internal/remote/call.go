@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -59,7 +59,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 	k.withholdsWait = r.mayWithholdWait && c.checks == nil && c.binding.hasSeveralMembers()
 	for ctx.Err() == nil {
 		i, delay := k.next()
-		if i < 0 || !sleep(ctx, delay) {
+		if i < 0 || !Sleep(ctx, delay) {
 			break
 		}
 		began := time.Now()
@@ -220,8 +220,8 @@ func (k *call) unavailable(ctx context.Context) *onced.Problem {
 	return p
 }
 
-// sleep waits for d. It returns false immediately if ctx ends earlier.
-func sleep(ctx context.Context, d time.Duration) bool {
+// Sleep waits for d. It returns false immediately if ctx ends earlier.
+func Sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return true
 	}

@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -82,7 +82,7 @@ func (n *nodeCheck) add(t *try) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.running {
-		n.running = n.client.background.run(n.run)
+		n.running = n.client.background.Run(n.run)
 	}
 	if n.running {
 		n.tries = append(n.tries, t)
@@ -94,7 +94,7 @@ func (n *nodeCheck) run() {
 		if !n.responds() {
 			n.endTries()
 		}
-		sleep(n.client.background.ctx, checkDelay)
+		Sleep(n.client.background.ctx, checkDelay)
 	}
 }
 

@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -19,9 +19,9 @@ const (
 	// Calls gather while a lane has this many requests and calls in flight. With fewer calls, batches would be too small
 	// to be worth the wait.
 	busyRequests = 2
-	busyCalls    = 8
-	// maxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
-	maxGatherTime = 5 * time.Millisecond
+	BusyCalls    = 8
+	// MaxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
+	MaxGatherTime = 5 * time.Millisecond
 
 	// A batch with this many calls or bytes leaves immediately. Proxies often refuse bodies above 1 MiB.
 	maxBatchCalls = 256
@@ -31,7 +31,7 @@ const (
 	// maxCombinedFields limits a body without a response. A node applies max_request_bytes only to individual calls.
 	maxCombinedFields = 1 << 10
 	// minCombinedTimeout is the time limit below which a try cannot afford to gather.
-	minCombinedTimeout = 20 * maxGatherTime
+	minCombinedTimeout = 20 * MaxGatherTime
 
 	// These are the times for which a lane sends all calls alone.
 	largePause   = time.Second // after the response to a batch was too large
@@ -124,7 +124,7 @@ func (l *lane) join(m *member, cluster string) *batch {
 		return nil
 	case b == nil:
 		b = newBatch(l, cluster)
-		b.timer = time.AfterFunc(maxGatherTime, func() { l.overdue(b) })
+		b.timer = time.AfterFunc(MaxGatherTime, func() { l.overdue(b) })
 		l.next = b
 	}
 	l.keys[key] = true
@@ -136,7 +136,7 @@ func (l *lane) join(m *member, cluster string) *batch {
 }
 
 // busy reports whether calls gather. The caller must hold mu.
-func (l *lane) busy() bool { return l.requests >= busyRequests && l.calls >= busyCalls }
+func (l *lane) busy() bool { return l.requests >= busyRequests && l.calls >= BusyCalls }
 
 // ended records the end of a request with a number of calls.
 func (l *lane) ended(calls int) {

@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"cmp"
@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/choice"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -106,7 +105,7 @@ func (c *Client) awaitSurvey(ctx context.Context, needed func() bool) *onced.Pro
 		b.mu.Unlock()
 		close(s.done)
 	}
-	if !running && !c.background.run(func() { run(c.background.ctx) }) {
+	if !running && !c.background.Run(func() { run(c.background.ctx) }) {
 		run(ctx) // A closed Client can still make calls.
 	}
 	select {
@@ -246,7 +245,7 @@ func (b *binding) takeHeard() (heard map[string]wire.Identity) {
 }
 
 // start records the result of chooseFirst.
-func (b *binding) start(cluster string, s choice.Sightings, mute bool) {
+func (b *binding) start(cluster string, s Sightings, mute bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mute = mute
@@ -254,7 +253,7 @@ func (b *binding) start(cluster string, s choice.Sightings, mute bool) {
 }
 
 // use makes cluster the current one. The caller must hold mu.
-func (b *binding) use(cluster string, s choice.Sightings) {
+func (b *binding) use(cluster string, s Sightings) {
 	b.cluster, b.heard = cluster, nil
 	for _, id := range slices.Concat(s...) {
 		if id.Cluster == cluster {
@@ -265,7 +264,7 @@ func (b *binding) use(cluster string, s choice.Sightings) {
 
 // replace switches to the cluster in s that replaces the current one, and returns it. It returns "" if there is none,
 // or if the current one has responded since progress returned responses.
-func (b *binding) replace(s choice.Sightings, responses uint64) string {
+func (b *binding) replace(s Sightings, responses uint64) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.responses != responses {

@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/choice"
 )
 
 // This file decides when a call gives up before its deadline (spec §3.8). Probes in the background find out which nodes
@@ -48,12 +47,12 @@ func (k *call) hurries(ctx context.Context) bool {
 			return false
 		}
 	}
-	return !isNested(ctx)
+	return !k.client.IsNested(ctx)
 }
 
 // outlasts reports whether the call goes on although node i has turned its key away.
 func (k *call) outlasts(ctx context.Context, i int, reason string) bool {
-	if reason != "" && isNested(ctx) { // Its failure would leave the outer outcome unknown.
+	if reason != "" && k.client.IsNested(ctx) { // Its failure would leave the outer outcome unknown.
 		return true
 	}
 	if reason != onced.RefusedNoLeader {
@@ -61,7 +60,7 @@ func (k *call) outlasts(ctx context.Context, i int, reason string) bool {
 	}
 	k.nodes[i].refusals++
 	if len(k.nodes) == 1 { // A load balancer can pick another node.
-		return k.nodes[i].refusals < choice.Samples
+		return k.nodes[i].refusals < Samples
 	}
 	others := map[int]*nodeWatch{}
 	for j, n := range k.nodes {
@@ -99,7 +98,7 @@ func (c *Client) watch(i int) *nodeWatch {
 	go func() { // It ends with the Client.
 		probe(checkTimeout)
 		close(w.known)
-		for sleep(c.background.ctx, checkDelay) && w.down.Load() {
+		for Sleep(c.background.ctx, checkDelay) && w.down.Load() {
 			probe(max(checkTimeout, c.TryTimeout))
 		}
 		c.watches.Delete(i)
@@ -126,12 +125,4 @@ func (c *Client) responded(i int) {
 	if w := c.downWatch(i); w != nil {
 		w.down.Store(false)
 	}
-}
-
-var refusalLoggedAt atomic.Int64 // in Unix seconds
-
-// shouldLog reports whether to log a failed reserve. Keys that are turned away get one line per second.
-func shouldLog(err error) bool {
-	now := time.Now().Unix()
-	return onced.AsProblem(err).Refused == "" || refusalLoggedAt.Swap(now) != now
 }

@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/choice"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -62,7 +61,7 @@ func (c *Client) probe(ctx context.Context, node string, timeout time.Duration, 
 // sample returns the clusters at an address. heard is what the address has said when it refused a call, in case a proxy
 // does not pass the probes.
 func (c *Client) sample(ctx context.Context, node string, heard wire.Identity) (seen []wire.Identity, mute bool) {
-	seen = choice.Sample(choice.Add(nil, heard), func() wire.Identity {
+	seen = Sample(AddSighting(nil, heard), func() wire.Identity {
 		p, _ := c.probe(ctx, node, checkTimeout, nil)
 		mute = p.mute
 		return p.Identity
@@ -90,7 +89,7 @@ func (c *Client) chooseFirst(ctx context.Context) *onced.Problem {
 			results <- result{i, seen, mute}
 		})
 	}
-	s, named, mute := make(choice.Sightings, len(c.nodes)), false, 0
+	s, named, mute := make(Sightings, len(c.nodes)), false, 0
 	for range c.nodes {
 		r := <-results
 		s[r.index], named = r.seen, named || len(r.seen) > 0
@@ -120,19 +119,19 @@ func (c *Client) chooseNext(parent context.Context) {
 	current, responses := c.binding.progress()
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
-	s, heard := make(choice.Sightings, len(c.nodes)), c.binding.takeHeard()
+	s, heard := make(Sightings, len(c.nodes)), c.binding.takeHeard()
 	end := time.Now().Add(silence)
 	var probes sync.WaitGroup
 	for i, node := range c.nodes {
 		probes.Go(func() {
-			s[i] = choice.Add(nil, heard[node])
-			for n := 0; ctx.Err() == nil && (time.Now().Before(end) || n < choice.Samples && len(s[i]) > 0); n++ {
+			s[i] = AddSighting(nil, heard[node])
+			for n := 0; ctx.Err() == nil && (time.Now().Before(end) || n < Samples && len(s[i]) > 0); n++ {
 				p, _ := c.probe(ctx, node, checkTimeout, nil)
 				if p.Cluster == current {
 					cancel()
 				}
-				s[i] = choice.Add(s[i], p.Identity)
-				sleep(ctx, silence/(2*choice.Samples))
+				s[i] = AddSighting(s[i], p.Identity)
+				Sleep(ctx, silence/(2*Samples))
 			}
 		})
 	}

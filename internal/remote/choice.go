@@ -1,6 +1,4 @@
-// Package choice has the rules for choosing a cluster from what the addresses in a list of nodes say. The Go client
-// and the commands call it. The clients of other languages follow the same rules: clients/vectors/clusters.json.
-package choice
+package remote
 
 import (
 	"fmt"
@@ -10,12 +8,15 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
+// This file has the rules for choosing a cluster from what the addresses in a list of nodes say. The Go client
+// and the commands call it. The clients of other languages follow the same rules: clients/vectors/clusters.json.
+
 // Samples is how often an address is asked before a cluster with one member counts. The address can be a load balancer
 // with a stray node behind it.
 const Samples = 8
 
-// Add adds id to seen, unless its node does not know its cluster yet.
-func Add(seen []wire.Identity, id wire.Identity) []wire.Identity {
+// AddSighting adds id to seen, unless its node does not know its cluster yet.
+func AddSighting(seen []wire.Identity, id wire.Identity) []wire.Identity {
 	if id.Cluster == "" || id.Members == 0 || slices.Contains(seen, id) {
 		return seen
 	}
@@ -26,7 +27,7 @@ func Add(seen []wire.Identity, id wire.Identity) []wire.Identity {
 // connection. A cluster with several members hides those with one.
 func Sample(seen []wire.Identity, probe func() wire.Identity) []wire.Identity {
 	for range Samples {
-		if seen = Add(seen, probe()); len(seen) == 0 {
+		if seen = AddSighting(seen, probe()); len(seen) == 0 {
 			return nil
 		}
 		if i := slices.IndexFunc(seen, func(id wire.Identity) bool { return id.Members > 1 }); i >= 0 {

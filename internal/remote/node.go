@@ -1,4 +1,4 @@
-package client
+package remote
 
 import (
 	"context"
@@ -15,10 +15,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/choice"
 )
 
-func checkNodes(urls []string) ([]string, error) {
+func CheckNodes(urls []string) ([]string, error) {
 	if len(urls) == 0 {
 		return nil, errors.New("the list of nodes is empty; expected at least one URL such as http://HOST:PORT")
 	}
@@ -121,7 +120,7 @@ func (c *Client) nodeReady(ctx context.Context, node string, allTenants bool) *o
 	for _, r := range []*request{{method: http.MethodGet, path: "/readyz"}, whoami} {
 		_, f := c.send(ctx, node, r, readyTimeout, 0, nil)
 		// Behind a load balancer, the next try can reach the right cluster.
-		for try := 1; f != nil && f.refusal != nil && try < choice.Samples; try++ {
+		for try := 1; f != nil && f.refusal != nil && try < Samples; try++ {
 			changed, p := c.rebind(ctx, node, f.refusal)
 			if p != nil {
 				return p
