@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
+	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +19,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/certtest"
+	"github.com/onced/onced/lab/seeds"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -486,5 +491,180 @@ func TestCloseWithNothingToCancel(t *testing.T) {
 		if err := newClient(t, newNetwork(always(hang))).Close(ended); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+func TestEnvironment(t *testing.T) {
+	const two = "http://n1:1,http://n2:1"
+	both, own := []string{"http://n1:1", "http://n2:1"}, []string{"http://n3:1"}
+	for _, c := range []struct {
+		name         string
+		nodes, token string // in the environment
+		cfg          client.Config
+		wantNodes    []string
+		wantHeader   string
+	}{
+		{"empty variables", "", "", client.Config{}, []string{"http://127.0.0.1:8480"}, ""},
+		{"only a token", "", "secret", client.Config{}, []string{"http://127.0.0.1:8480"}, "Bearer secret"},
+		{"both variables", two, "secret", client.Config{}, both, "Bearer secret"},
+		{"whitespace", " http://n1:1/ ,\thttp://n2:1\r\n", " secret\r\n", client.Config{}, both, "Bearer secret"},
+		{"blank token", two, "\n", client.Config{}, both, ""},
+		{"own token", two, "not valid", client.Config{Token: "own"}, both, "Bearer own"},
+		{"own nodes get no token", two, "secret", client.Config{Nodes: own}, own, ""},
+		{"own nodes and invalid variables", "not valid", "not valid", client.Config{Nodes: own, Token: "own"}, own, "Bearer own"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Setenv("ONCED_NODES", c.nodes)
+			t.Setenv("ONCED_TOKEN", c.token)
+			testenv.InVirtualTime(t, func(t *testing.T) {
+				var calls []string
+				n := newNetwork(func(r *http.Request) act {
+					if r.Method == http.MethodPost {
+						calls = append(calls, "http://"+r.URL.Host+" "+r.Header.Get("Authorization"))
+					}
+					return deliver
+				})
+				c.cfg.Transport = n // This network opens no sockets.
+				k, err := client.New(c.cfg)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer finish(t, k, n)
+				if !slices.Equal(k.Settings().Nodes, c.wantNodes) {
+					t.Errorf("nodes are %q, want %q", k.Settings().Nodes, c.wantNodes)
+				}
+				if _, err := k.Reserve(t.Context(), reserveOf("k")); err != nil {
+					t.Fatal(err)
+				}
+				if want := []string{c.wantNodes[0] + " " + c.wantHeader}; !slices.Equal(calls, want) {
+					t.Errorf("calls are %q, want %q", calls, want)
+				}
+			})
+		})
+	}
+}
+
+func TestInvalidEnvironment(t *testing.T) {
+	for _, c := range []struct{ nodes, token, want string }{
+		{"n1:8480", "", `ONCED_NODES: "n1:8480" is not the URL of a node`},
+		{"http://n1:1,", "", `ONCED_NODES: "" is not the URL of a node`},
+		{" ", "", `ONCED_NODES: " " is not the URL of a node`},
+		{"http://n1:1 http://n2:1", "", `ONCED_NODES: "http://n1:1 http://n2:1" is not the URL of a node`},
+		{"http://n1:1,http://n1:1/", "", "ONCED_NODES: the node http://n1:1 is listed twice"},
+		{"http://n1:1", "secret\nsecond line", "ONCED_TOKEN: the token has byte 0x0A at position 6"},
+	} {
+		t.Setenv("ONCED_NODES", c.nodes)
+		t.Setenv("ONCED_TOKEN", c.token)
+		_, err := client.New(client.Config{})
+		if err == nil || !strings.HasPrefix(err.Error(), c.want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q, %q: got %v, want %q without the token", c.nodes, c.token, err, c.want)
+		}
+	}
+}
+
+func TestAuthorityFromEnvironment(t *testing.T) {
+	authority := certtest.New(t)
+	for _, c := range []struct {
+		nodes, file string
+		cfg         client.Config
+		want        *x509.CertPool
+	}{
+		{"https://n1:1", authority.File, client.Config{}, authority.Pool()},
+		{"HTTPS://n1:1", authority.File, client.Config{}, authority.Pool()},
+		{"https://n1:1", "", client.Config{}, nil},
+		{"http://n1:1", "missing.crt", client.Config{}, nil},
+		{"https://n1:1", "missing.crt", client.Config{RootCAs: authority.Pool()}, authority.Pool()},
+		{"https://n1:1", "missing.crt", client.Config{Transport: http.DefaultTransport}, nil},
+		{"https://n1:1", "missing.crt", client.Config{Nodes: []string{"https://n2:1"}}, nil},
+	} {
+		t.Setenv("ONCED_NODES", c.nodes)
+		t.Setenv("ONCED_CA", c.file)
+		if k, err := client.New(c.cfg); err != nil || !k.Settings().RootCAs.Equal(c.want) {
+			t.Errorf("%+v: the client has other authorities; error: %v", c, err)
+		}
+	}
+	if _, err := client.New(client.Config{}); err == nil || !strings.HasPrefix(err.Error(), "ONCED_CA: ") {
+		t.Errorf("got %v for a missing file", err)
+	}
+}
+
+// TestOnce sends many reserves for a few keys, each with its own client, over a network that loses,
+// delays, and changes messages. Each key must be granted at most once, and no reservation without a
+// holder may remain.
+func TestOnce(t *testing.T) {
+	for seed := range seeds.All(t, 10) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) { once(t, seeds.Shared(seed)) })
+		})
+	}
+}
+
+const (
+	onceKeys    = 12
+	oncePerKey  = 6
+	faultChance = 0.6
+)
+
+func once(t *testing.T, random *rand.Rand) {
+	faults := []act{refuse, cut, lose, later, hang, shed, garble, gateway502}
+	n := newNetwork(func(*http.Request) act { // under the network's lock
+		if random.Float64() < faultChance {
+			return faults[random.IntN(len(faults))]
+		}
+		return deliver
+	})
+	n.elect("n2")
+	n.delay = func() time.Duration { return time.Duration(random.Int64N(int64(10 * time.Second))) }
+	var clients []*client.Client
+	for range 3 {
+		clients = append(clients, newClient(t, n))
+	}
+	var mu sync.Mutex
+	grants := map[string]int{}
+	var callers sync.WaitGroup
+	for i := range onceKeys * oncePerKey {
+		key, c := fmt.Sprintf("key-%d", i%onceKeys), clients[i%len(clients)]
+		start, patience := time.Duration(random.IntN(3000))*time.Millisecond, time.Duration(random.IntN(6000))*time.Millisecond
+		callers.Go(func() {
+			time.Sleep(start)
+			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			defer cancel()
+			r, err := c.Reserve(ctx, reserveOf(key))
+			if err != nil || r.Replayed {
+				return
+			}
+			mu.Lock()
+			grants[key]++
+			mu.Unlock()
+			time.Sleep(time.Second)
+			ctx, cancel = context.WithTimeout(context.Background(), time.Hour)
+			defer cancel()
+			if _, err := c.Complete(ctx, onced.CompleteRequest{ID: keyOf(key), Token: r.Record.Token, Response: ok()}); err != nil {
+				t.Errorf("%s: complete: %v", key, err)
+			}
+		})
+	}
+	callers.Wait()
+	n.become(always(deliver))
+	for _, c := range clients {
+		if err := c.Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+	}
+	n.late.Wait()
+	for i := range onceKeys {
+		key := fmt.Sprintf("key-%d", i)
+		rec, _ := n.keeper.Get(context.Background(), onced.GetRequest{ID: keyOf(key)})
+		switch {
+		case grants[key] > 1:
+			t.Errorf("%s was granted %d times", key, grants[key])
+		case grants[key] == 1 && rec.State != onced.StateCompleted:
+			t.Errorf("%s was granted, but its state is %s", key, rec.State)
+		case grants[key] == 0 && rec.State != onced.StateAbsent:
+			t.Errorf("%s was not granted to anyone, but its state is %s", key, rec.State)
+		}
+	}
+	if len(grants) == 0 {
+		t.Error("no reserve succeeded")
 	}
 }

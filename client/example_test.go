@@ -2,7 +2,9 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"time"
@@ -156,4 +158,105 @@ func ExampleStep() {
 	// 503 try again replayed: false
 	// sending the receipt
 	// 201 ch_1 replayed: false
+}
+
+// An order is paid once, even if its client sends a new key.
+func ExampleMiddleware_guard() {
+	cluster := clienttest.NewMemoryClient()
+	once := client.Middleware(cluster, client.Options{
+		Account: client.HeaderAccount("X-Account"),
+		Labels:  func(r *http.Request) (client.Labels, error) { return client.Labels{"order": r.PathValue("order")}, nil },
+		OncePer: onced.Guard{Label: "order"},
+	})
+	mux := http.NewServeMux()
+	mux.Handle("POST /orders/{order}/pay", once(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("charging")
+		w.WriteHeader(http.StatusCreated)
+	})))
+
+	for _, key := range []string{"first", "second", "first"} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders/A-1042/pay", nil)
+		r.Header = http.Header{"X-Account": {"ann"}, "Idempotency-Key": {key}}
+		mux.ServeHTTP(w, r)
+		fmt.Println(key, w.Code)
+	}
+	// Output:
+	// charging
+	// first 201
+	// second 409
+	// first 201
+}
+
+// After a decline, a new key can pay the order. After a success, none can.
+func ExampleOnce_guard() {
+	ctx, cluster := context.Background(), clienttest.NewMemoryClient()
+	for _, key := range []string{"first", "second", "third"} {
+		charge := func(context.Context, client.Attempt) (string, error) {
+			if key == "first" {
+				return "declined", nil
+			}
+			return "paid", nil
+		}
+		result, err := client.Once(ctx, cluster, key, charge, &client.OnceOptions[string]{
+			Labels:   client.Labels{"order": "A-1042"},
+			OncePer:  onced.Guard{Label: "order", Name: "payment"},
+			Declined: func(result string) bool { return result == "declined" },
+		})
+		fmt.Printf("%s: %s%s\n", key, result, onced.CodeOf(err))
+	}
+	// Output:
+	// first: declined
+	// second: paid
+	// third: guard_already_done
+}
+
+// The response of the payment provider is lost. The order is shipped without a retry of the customer.
+func ExampleRegisterOperation() {
+	type Cart struct{ Order string }
+	charges := map[string]string{} // stands for the provider
+	charge := func(_ context.Context, a client.Attempt) (string, error) {
+		fmt.Println("charging")
+		charges[a.Key] = "ch_1"
+		return "", errors.New("the provider did not respond")
+	}
+	findCharge := func(_ context.Context, q client.Question) (string, error) {
+		if id, ok := charges[q.Key]; ok {
+			return id, nil
+		}
+		return "", client.ErrNotFound
+	}
+
+	cluster := clienttest.NewMemoryClient()
+	checkout, err := client.RegisterOperation(context.Background(), cluster, "shop/checkout", func(ctx context.Context, cart Cart) (string, error) {
+		id, err := client.Step(ctx, "charge", charge, &client.StepOptions[string]{Lookup: findCharge})
+		if err != nil {
+			return "", err
+		}
+		return client.Step(ctx, "ship", func(ctx context.Context, _ client.Attempt) (string, error) {
+			fmt.Println("shipping", cart.Order, "to", client.AccountOf(ctx))
+			return id, nil
+		}, &client.StepOptions[string]{OnLapse: onced.Retry})
+	}, client.OperationOptions[Cart, string]{Timeout: 30 * time.Second})
+	if err != nil {
+		log.Fatal(err)
+	}
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		id, err := checkout.Call(r.Context(), r.Header.Get("X-Account"), r.Header.Get("Idempotency-Key"), Cart{r.FormValue("order")})
+		if err != nil {
+			fmt.Println(onced.CodeOf(err))
+			client.WriteError(w, err)
+			return
+		}
+		w.Header().Set("Idempotency-Replayed", "false") // tells client.Send that the route is protected
+		fmt.Fprintln(w, id)
+	}
+
+	r := httptest.NewRequest(http.MethodPost, "/checkout?order=A-1042", nil)
+	r.Header = http.Header{"X-Account": {"ann"}, "Idempotency-Key": {"first"}}
+	handler(httptest.NewRecorder(), r)
+	cluster.Resume() // A Client does this in the background.
+	// Output:
+	// charging
+	// operation_pending
+	// shipping A-1042 to ann
 }

@@ -1,7 +1,10 @@
 package client
 
 import (
+	"bytes"
+	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
 	"maps"
 	"mime/multipart"
@@ -9,12 +12,77 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 )
+
+// functionScope ends the scope of the keys from Options.Key. Otherwise, a client of another route could send such a key
+// in a header, and block its operation.
+const functionScope = "key:function"
+
+// errUnprotected says that a request has no key, and does not need one.
+var errUnprotected = errors.New("the request has no key")
+
+// keyFromFunction returns the key that Options.Key finds in the request.
+func (o *operation) keyFromFunction(body []byte, mayPass bool) (onced.Key, error) {
+	id, err := callWithCopy(o.Key, o.r, body)
+	var problem *onced.Problem
+	switch {
+	case errors.As(err, &problem):
+		return "", err
+	case err != nil:
+		o.Logger.Error("client: a request was refused because Options.Key failed", "error", err)
+		return "", onced.Problemf(onced.CodeUnavailable, "the idempotency key could not be determined, so nothing was started")
+	case id == "" && mayPass:
+		return "", errUnprotected
+	case id == "":
+		return "", onced.Problemf(onced.CodeKeyRequired, "the request lacks the ID that this service uses as its idempotency key")
+	case strings.ContainsRune(id, utf8.RuneError): // Parsers replace all invalid bytes with this character.
+		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is not valid Unicode")
+	case strings.Trim(id, " \t") != id: // A blank field of a form would be a key that all clients share.
+		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is padded with spaces")
+	case strings.Contains(id, "[object Object]"):
+		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is the text of an object; expected a string or an integer")
+	case stored.IsPlaceholder(id):
+		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is a placeholder, which all operations would share")
+	}
+	return stored.PlainID(id), nil
+}
+
+// callWithCopy calls an option with a copy of a request, so that it can read the body and parse the form.
+func callWithCopy[T any](option func(*http.Request) (T, error), original *http.Request, body []byte) (T, error) {
+	r := original.Clone(original.Context())
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	defer func() {
+		if r.MultipartForm != nil && original.MultipartForm == nil {
+			_ = r.MultipartForm.RemoveAll() // The server removes only the temporary files of its own request.
+		}
+	}()
+	return option(r)
+}
+
+// scopeOf returns the scope of a request's key.
+func (m *middleware) scopeOf(r *http.Request) (scope string) {
+	if m.Scope != nil {
+		scope = m.Scope(r)
+	}
+	return m.recordScope(scope)
+}
+
+// recordScope returns the scope of the records for a result of Options.Scope.
+func (m *middleware) recordScope(scope string) string {
+	switch {
+	case m.Key == nil:
+		return scope
+	case scope == "":
+		return functionScope
+	}
+	return scope + " " + functionScope
+}
 
 var digester = func() *fingerprint.Digester {
 	d, err := fingerprint.New(nil, fingerprint.Options{})
@@ -99,4 +167,31 @@ func appendFiles(text []byte, form *multipart.Form) ([]byte, error) {
 		}
 	}
 	return text, nil
+}
+
+// earlierFingerprint returns the default fingerprint of the first release, which did not cover a form that an outer
+// handler had read. See protect.MayBeEarlier.
+func earlierFingerprint(r *http.Request, body []byte) string {
+	return digester.Sum(asReceived(r, body))
+}
+
+// findEarlierTenant selects the tenant in which the first release has stored the request's key, if it has. That release
+// used every valid name as the tenant, but onced.TenantOf changes one that ends like a hash. Without this search, a
+// retry of such an account would run again.
+func (o *operation) findEarlierTenant() error {
+	account := o.account
+	if o.id.Tenant == account || onced.CheckTenant(account) != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.r.Context()), o.CallTimeout)
+	defer cancel()
+	id := onced.ID{Tenant: account, Scope: o.id.Scope, Key: o.id.Key}
+	rec, err := o.keeper.Get(ctx, onced.GetRequest{ID: id})
+	if code := onced.CodeOf(err); code == onced.CodeKeyNotFound || code == onced.CodeForbidden { // The token can be for one tenant.
+		return nil
+	}
+	if err == nil && protect.MayBeEarlier(rec) && !rec.Imported { // Later records belong to the account with this hash.
+		o.id.Tenant, o.earlierTenant = account, true
+	}
+	return err
 }

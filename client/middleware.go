@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,12 +10,16 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/errorpage"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/wire"
 )
 
 // Middleware makes the operations of an HTTP handler happen once. It panics if options.Account is nil, if
@@ -454,3 +459,69 @@ func (o *operation) hideClusterProblem(err error) error {
 
 // fail sends an error response.
 func (o *operation) fail(err error) { o.writeProblem(publicProblem(o.w.Header(), err), 0) }
+
+// This file protects a PUT or DELETE that has a key, unless Options.Methods is set.
+
+// forKeyedMethods returns the middleware for these requests. It lacks the options that describe the POST.
+func (m *middleware) forKeyedMethods() *middleware {
+	o := m.Options
+	o.Key, o.Lookup, o.Steps = nil, nil, false
+	o.Scope = func(r *http.Request) string {
+		// Some clients reuse the key of a POST, so each method has its own scope.
+		own := "method:" + strings.ToUpper(r.Method)
+		if m.Scope != nil {
+			if scope := m.Scope(r); scope != "" {
+				return scope + " " + own
+			}
+		}
+		return own
+	}
+	keyed := &middleware{keeper: m.keeper, Options: o, tally: m.tally, yields: true}
+	keyed.setHandle()
+	return keyed
+}
+
+// isKeyedMethod reports whether a request is a PUT or DELETE with a key that no gateway or outer middleware protects.
+func isKeyedMethod(r *http.Request) bool {
+	method := strings.ToUpper(r.Method)
+	if method != http.MethodPut && method != http.MethodDelete {
+		return false
+	}
+	isTakenCareOf := r.Header.Get("Onced-Token") != "" || r.Context().Value(operationKey{}) != nil
+	return r.Header.Get(onced.KeyHeader) != "" && !isTakenCareOf
+}
+
+// claim tells the middleware of forKeyedMethods that its handler protects the request's key by itself. That middleware
+// then releases its own record, which would otherwise keep a retry from reaching the handler's lookup or steps.
+func claim(ctx context.Context, key string) {
+	if outer, ok := ctx.Value(operationKey{}).(*operation); ok && outer.yields && key == string(outer.id.Key) {
+		outer.claimed.Store(true)
+	}
+}
+
+// navigationWait is the default of Options.Wait for a browser's navigation. After a double click, the browser shows only
+// the response to the second request.
+const navigationWait = 10 * time.Second
+
+// wait returns how long the request waits for a running duplicate.
+func (o *operation) wait() time.Duration {
+	if o.Wait == 0 && errorpage.Wanted(o.r.Header) {
+		return navigationWait
+	}
+	return max(o.Wait, 0)
+}
+
+// writeProblem sends a problem as JSON or, to a browser, as a page. A status of 0 means that of the problem's code.
+func (o *operation) writeProblem(p *onced.Problem, status int) {
+	if !errorpage.Wanted(o.r.Header) {
+		wire.WriteProblem(o.w, p, status)
+		return
+	}
+	h := o.w.Header()
+	page := errorpage.Render(h, o.r, p, "")
+	h.Set("Cache-Control", "no-store")
+	if seconds := p.RetryAfterSeconds(); seconds > 0 {
+		h.Set("Retry-After", strconv.Itoa(seconds))
+	}
+	o.send(cmp.Or(status, p.Code.Info().Status), h, page)
+}

@@ -3,16 +3,22 @@ package client
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/client/internal/manual"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/wire"
 )
 
 // This file registers and calls named operations (spec §3.20). resume.go takes them over in the background, attempt.go runs
@@ -264,4 +270,293 @@ type accountKey struct{}
 func AccountOf(ctx context.Context) string {
 	account, _ := ctx.Value(accountKey{}).(string)
 	return account
+}
+
+const (
+	maxResumes     = 16              // of one named operation that run at the same time
+	maxResumePause = 5 * time.Second // between polls that fail
+)
+
+// serverlessVariables reveal the platforms that may run a process only during its requests.
+var serverlessVariables = []string{"AWS_LAMBDA_FUNCTION_NAME", "VERCEL", "NETLIFY", "K_SERVICE", "FUNCTION_TARGET", "FUNCTIONS_WORKER_RUNTIME"}
+
+// startResumes takes the name of the operation, and resumes its calls until ctx ends or the Client is closed.
+func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
+	lookups, ok := o.keeper.(onced.Lookups)
+	platform := slices.IndexFunc(serverlessVariables, func(name string) bool { return os.Getenv(name) != "" })
+	switch {
+	case o.options.Resumes && o.options.NoResumes:
+		return errors.New("the options have both Resumes and NoResumes; remove one of them")
+	case platform >= 0 && !o.options.Resumes && !o.options.NoResumes:
+		return fmt.Errorf("this platform (%s) can freeze a process in the middle of a resume, which can then charge twice; "+
+			"set NoResumes and also register the operation in a process that stays awake, "+
+			"or set Resumes if this process stays awake", serverlessVariables[platform])
+	case !ok:
+		return fmt.Errorf("a named operation requires a keeper that implements onced.Lookups, such as *client.Client, but got %T", o.keeper)
+	case ctx.Err() != nil:
+		return fmt.Errorf("nothing would be resumed: %w", ctx.Err())
+	}
+	slots := make(chan struct{}, maxResumes)
+	p := &poller{
+		lookupName: lookupName{tableOf(o.keeper), o.name, o.options.Scope, true},
+		pollOnce:   func(ctx context.Context) (time.Duration, error) { return o.resumeDue(ctx, lookups, slots) },
+		firstPause: minPollPause, maxPause: maxResumePause, log: o.options.Logger,
+	}
+	pollers.Lock()
+	defer pollers.Unlock()
+	if p.inUse() {
+		return fmt.Errorf("this process already has an operation named %q in the scope %q; reuse it, or give each function its own name", p.name, p.scope)
+	}
+	if o.options.NoResumes || manual.Add(o.keeper, manual.Operation{Name: p.name, Scope: p.scope, Lifetime: ctx, Resume: o.resume}) {
+		p.firstPause = -1
+	}
+	p.start(ctx, o.keeper)
+	return nil
+}
+
+// resumeDue waits for a free slot, and starts resumes in all that are free. slots has an element for each running resume.
+func (o *Operation[In, Out]) resumeDue(ctx context.Context, lookups onced.Lookups, slots chan struct{}) (time.Duration, error) {
+	defer hold(o.keeper, &o.active)() // An offer can arrive during Close.
+	select {
+	case slots <- struct{}{}:
+		<-slots
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
+		return 0, ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultCallTimeout)
+	defer cancel()
+	due, err := lookups.Questions(ctx, onced.QuestionsRequest{Name: o.name, Scope: o.options.Scope, Limit: cap(slots) - len(slots), Operations: true})
+	for _, q := range due.Questions {
+		slots <- struct{}{}
+		release := hold(o.keeper, &o.active)
+		go func() {
+			defer release()
+			o.resume(q)
+			<-slots
+		}()
+	}
+	return due.PollAfter, err
+}
+
+// resume runs the attempt that q offers, unless someone else is faster.
+func (o *Operation[In, Out]) resume(q onced.Question) {
+	t, err := o.newTask(string(q.Key), onced.Call{Resume: q.Token}, OnceOptions[Out]{Account: q.Account})
+	if err != nil {
+		o.options.Logger.Error("client: a named operation cannot be resumed", "error", err)
+		return
+	}
+	t.Request.Tenant = q.Tenant // A caller of the HTTP API does not have to derive it from the account.
+	granted, err := t.reserveNamed(context.Background())
+	switch onced.CodeOf(err) {
+	case "":
+		_, err = o.attempt(context.Background(), t, granted, q.Input)
+		t.logRelease(err)
+	case onced.CodeStaleToken, onced.CodePending, onced.CodeUnavailable: // It has another holder, or the cause is logged.
+	default:
+		t.Log.Warn("client: a resume was refused", "error", err)
+	}
+}
+
+// logRelease logs the error of an attempt without a caller, if it preceded all steps.
+func (t *task) logRelease(err error) {
+	if t.ending.Outcome == NotExecuted {
+		t.Log.Error("client: a named operation has failed before its first step", "error", err)
+	}
+}
+
+// This file runs one attempt of a named operation, and decides how it ends.
+
+// functionFailed is a reason without the error, which can quote the input, because reasons reach notifications.
+const functionFailed = "the function failed"
+
+var errStalled = fmt.Errorf("no step has started or ended within the timeout: %w", context.DeadlineExceeded)
+
+// attempt runs the function under a reservation, and records how it has ended. It ignores the end of ctx.
+func (o *Operation[In, Out]) attempt(ctx context.Context, t *task, granted onced.ReserveResult, text string) (Out, error) {
+	var value, none Out
+	a := newNamedAttempt(t, granted, o.options.Pays.Within)
+	e, cause := a.run(ctx, t, func(ctx context.Context) (*onced.Response, error) {
+		input, err := o.readInput(a, text)
+		if err == nil {
+			value, err = o.fn(ctx, input)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return responseToStore(value, o.options.Declined, t), nil
+	})
+	result, _ := t.record(ctx, e)
+	switch {
+	case result.Other != nil:
+		return namedResult[Out](result.Other.Response)
+	case !result.Recorded || e.Outcome == Unknown:
+		return none, t.unfinished(cmp.Or(cause, errors.New("the result could not be stored")), result)
+	case e.Outcome == NotExecuted:
+		return none, cause
+	case cause != nil:
+		t.Log.Warn("client: a named operation has ended without its payment", "error", cause)
+		return namedResult[Out](e.Response)
+	case a.payment.isSet() && a.begun && !a.marked && !e.Response.Declines():
+		o.unmarked.Do(func() {
+			t.Log.Error("client: an operation with Pays has no step with Pays, so a resume would pay without asking; set StepOptions.Pays")
+		})
+	}
+	if stored, err := resultOf[Out](t.Response()); err == nil {
+		return stored, nil
+	}
+	return value, nil // The operation has happened, so its caller must get the result.
+}
+
+// readInput decodes the input of an attempt, and determines its order. That can fail after a deploy.
+func (o *Operation[In, Out]) readInput(a *namedAttempt, text string) (In, error) {
+	input, err := decodeInput[In](text)
+	if err != nil {
+		return input, err
+	}
+	if a.payment = o.paymentOf(input); a.payment.isSet() {
+		err = a.payment.validate(o.options.Timeout)
+	}
+	a.hasInput = err == nil
+	return input, err
+}
+
+// run returns the ending of the attempt, and the error that has caused it. If it gives the attempt up, fn can still be running.
+func (a *namedAttempt) run(ctx context.Context, t *task, fn func(context.Context) (*onced.Response, error)) (protect.Ending, error) {
+	ctx = context.WithValue(context.WithoutCancel(ctx), accountKey{}, t.account)
+	ctx = context.WithValue(context.WithValue(ctx, reservationKey{}, t.held), stepsKey{}, a.steps)
+	inner, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	t.LeaseEnds = func(_ error, lost bool) {
+		if lost {
+			abort(ErrLost)
+		}
+	}
+	t.StartRenewing(ctx)
+	var response *onced.Response
+	done := make(chan error, 1)
+	go func() {
+		err := errors.New("the function called runtime.Goexit")
+		defer func() {
+			a.awaitSteps(err)
+			done <- err
+		}()
+		defer recoverAsError(&err, t.Log)
+		runInside(inner, func(ctx context.Context) { response, err = fn(ctx) })
+	}()
+	select {
+	case err := <-done:
+		return a.endingAfter(response, err)
+	case <-a.watchdog.C:
+		defer abort(errStalled)
+		return a.giveUp(errStalled)
+	case <-inner.Done():
+		return a.giveUp(ErrLost)
+	}
+}
+
+// recoverAsError turns a panic into an error, because nothing else would recover it in the background. It must be deferred.
+func recoverAsError(err *error, log *slog.Logger) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("panic: %v", cause)
+		log.Error("client: a named operation panicked", "cause", cause, "stack", string(debug.Stack()))
+	}
+}
+
+// endingAfter is for an attempt whose function and steps have returned.
+func (a *namedAttempt) endingAfter(response *onced.Response, err error) (protect.Ending, error) {
+	canceled := a.cancellation(err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stop != nil && err == nil {
+		err = a.stop.err
+	}
+	switch {
+	case !a.hasInput:
+		return stopping("the stored input does not fit the function anymore; see the log of the service"), err
+	case err != nil && !a.begun && onced.CodeOf(err) != onced.CodePending: // A nested call can be pending.
+		return protect.Ending{Outcome: NotExecuted}, err
+	case a.stop != nil:
+		e, cause := a.stop.ending()
+		if !errors.Is(err, a.stop.err) { // It can be the reason why the step was canceled.
+			cause = errors.Join(cause, err)
+		}
+		return e, cause
+	case err != nil && canceled == nil:
+		for name, refusal := range a.passed {
+			if errors.Is(err, refusal) {
+				return stopping(fmt.Sprintf("the function needs step %q, but an earlier attempt has continued without it", name)), err
+			}
+		}
+		return protect.Ending{Outcome: Unknown, Reason: functionFailed}, err
+	case a.skipped() != "":
+		return a.endingOfSkip()
+	case canceled != nil:
+		response = canceledResponse(canceled)
+	}
+	return protect.Ending{Outcome: Executed, Response: response}, err
+}
+
+// giveUp ends an attempt whose function, or one of whose steps, has not returned.
+func (a *namedAttempt) giveUp(cause error) (protect.Ending, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.ended, a.givenUp = true, true
+	a.endWaiting()
+	switch {
+	case a.stop != nil:
+		return a.stop.ending()
+	case cause == errStalled && a.waiting > 0 && len(a.limits) == 0 && a.skipped() != "":
+		return a.endingOfSkip()
+	}
+	return protect.Ending{Outcome: Unknown, Reason: cause.Error()}, cause
+}
+
+func (a *namedAttempt) endingOfSkip() (protect.Ending, error) {
+	err := fmt.Errorf("the function has skipped step %q, which an earlier attempt began", a.skipped())
+	return stopping(err.Error()), err
+}
+
+func (s *stop) ending() (protect.Ending, error) {
+	return protect.Ending{Outcome: Unknown, Reason: s.reason(), Stop: s.isFinal()}, fmt.Errorf("step %.80q: %w", s.step, s.err)
+}
+
+// stopping returns an Ending that tells the cluster to pass the operation on, because this process cannot continue it.
+func stopping(reason string) protect.Ending {
+	return protect.Ending{Outcome: Unknown, Reason: reason, Stop: true}
+}
+
+// unfinished logs why an attempt has not ended its operation, and returns the error for the caller.
+func (t *task) unfinished(cause error, result protect.Result) error {
+	if result.Stopped {
+		t.Log.Error("client: a named operation has stopped, and waits for a person", "error", cause)
+	} else {
+		t.Log.Warn("client: an attempt of a named operation has failed; it will be resumed", "error", cause)
+	}
+	return withCause(onced.PendingProblem(result.Stopped), cause)
+}
+
+// withCause adds a cause to the error, but not to the detail, which customers can see.
+func withCause(p *onced.Problem, cause error) error {
+	if errors.Is(cause, ErrNotExecuted) { // An operation around this one would conclude that nothing has happened.
+		cause = errors.New(cause.Error())
+	}
+	return fmt.Errorf("%w Cause: %w", p, cause)
+}
+
+// canceledResponse returns what all clients store for an operation that has ended with onced.CodePaymentCanceled.
+func canceledResponse(p *onced.Problem) *onced.Response {
+	body, _ := json.Marshal(map[string]any{"code": p.Code, "detail": p.Detail}) // It cannot fail.
+	return &onced.Response{Status: http.StatusConflict, Headers: []onced.Header{{Name: "Content-Type", Value: wire.ProblemType}, declinedMark}, Body: body}
+}
+
+// namedResult is like resultOf, but returns the error that a canceledResponse stores.
+func namedResult[T any](r *onced.Response) (none T, err error) {
+	if r != nil && r.Status == http.StatusConflict {
+		if p := wire.DecodeProblem(r.Body, r.Status); p.Code == onced.CodePaymentCanceled {
+			return none, p
+		}
+	}
+	return resultOf[T](r)
 }

@@ -152,3 +152,72 @@ func (p Payment) isCoveredBy(outer Payment) bool {
 	own, other := p.subject(), outer.subject()
 	return own == nil || other != nil && own.Pays == other.Pays && !own.Contradicts(other)
 }
+
+// replayWithoutOrder responds to a request without a valid order, which its first attempt may have removed from the session.
+// It only reads the key's record, because a reserve could start an attempt that holds no order.
+func (o *operation) replayWithoutOrder(body []byte) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.r.Context()), o.CallTimeout+o.wait())
+	defer cancel()
+	rec, err := o.keeper.Get(ctx, onced.GetRequest{ID: o.id, Wait: o.wait()})
+	isEarlier := err == nil && o.Fingerprint == nil && protect.MayBeEarlier(rec) && rec.Fingerprint == earlierFingerprint(o.r, body)
+	if err == nil && rec.State != onced.StateExpired && !o.reservation.Matches(rec) && !isEarlier {
+		var redirect onced.ReserveResult
+		redirect, err = o.reservation.ReplayRedirect(ctx, onced.ConflictWith(rec))
+		rec = redirect.Record
+	}
+	switch {
+	case onced.CodeOf(err) == onced.CodeKeyNotFound:
+		o.reject(o.noOrder)
+	case err != nil:
+		o.fail(o.hideClusterProblem(err))
+	case rec.State == onced.StateExpired:
+		o.fail(onced.Problemf(onced.CodeKeyExpired, "the key was already used, and its response is no longer kept"))
+	case rec.State == onced.StateInProgress:
+		o.fail(&onced.Problem{Code: onced.CodeRequestInProgress, RetryAfter: time.Second, Detail: "the first request with this key is still running"})
+	case rec.State != onced.StateCompleted:
+		o.fail(&onced.Problem{Code: onced.CodeOutcomeUnknown, Retry: onced.RetryStop, Detail: "This operation may have happened. Do not repeat it until it has been checked."})
+	case rec.OrderStatus == onced.OrderPaid: // Its response is a placeholder.
+		o.fail(orderIsPaid())
+	default:
+		o.replay(rec)
+	}
+}
+
+// checkOrder returns the status of a request's order in the mode Emergency, or the refusal of the request. It returns
+// neither in other modes, or without Pays. It needs no key, no account, and no cluster.
+func (o *operation) checkOrder(next http.Handler) (onced.OrderStatus, error) {
+	if o.Mode != Emergency {
+		return "", nil
+	}
+	route := o.routes.find(o.r, next)
+	pays := func(r Route) bool { return r.Pays.isSet() }
+	if err := o.routes.checkJoined(o.r, route, pays); err != nil || !pays(route.Route) {
+		return "", err
+	}
+	if o.adapter.isRefused() {
+		return "", o.warnOfAdapter()
+	}
+	body, err := readAhead(o.r, o.MaxRequest)
+	if err != nil {
+		return "", o.bodyProblem(err)
+	}
+	if err := o.findPayment(route, body); err != nil {
+		return "", err
+	}
+	status, err := protect.CallWithin(context.WithoutCancel(o.r.Context()), protect.LookupTime(o.Timeout), o.payment.lookUp)
+	switch {
+	case err != nil:
+		orDefaultLog(o.Logger).Error("client: the lookup of an order failed, which counts as pending", "error", err)
+	case status == onced.OrderUnpaid, status == onced.OrderFailed:
+		return status, nil
+	case status == onced.OrderPaid:
+		return "", orderIsPaid()
+	}
+	p := onced.GuardProblem(onced.CodeGuardInProgress, "order")
+	p.Detail = "It is not known yet whether the order is paid. This request was not started. Send it again in a moment."
+	return "", p
+}
+
+func orderIsPaid() error {
+	return onced.Problemf(onced.CodeGuardDone, "The order is already paid. Do not send this request again, even with a new key.")
+}

@@ -310,3 +310,136 @@ func TestPaysWithOldNode(t *testing.T) {
 	defer finish(t, c, n)
 	wantText(t, fmt.Sprint(payOrder(t.Context(), c, "k", saying(onced.OrderUnpaid))), "too old", "pays")
 }
+
+// emptySession makes the order function return no order, and err.
+func emptySession(err error) func(*client.Options) {
+	return func(o *client.Options) { o.Pays.Order = func(*http.Request) ([]string, error) { return nil, err } }
+}
+
+func TestFinishedKeyReplaysWithoutOrder(t *testing.T) {
+	keeper, handler, unpaid := clienttest.NewMemoryClient(), respondingWith(201, "receipt"), saying(onced.OrderUnpaid)
+	empty := payingShop(keeper, handler, unpaid, emptySession(nil))
+	send(t, empty, payOrder7, "k", 400, "invalid_request")
+	send(t, payingShop(keeper, respondingWith(307, "", "Location", "/orders/7/pay"), unpaid), payOrder7+"?old", "k", 307)
+	send(t, payingShop(keeper, handler, unpaid), payOrder7, "k", 201)
+
+	send(t, empty, payOrder7, "k", 201, "receipt")
+	send(t, empty, payOrder7+"?old", "k", 307)
+	send(t, empty, payOrder7+" {}", "k", 409, "idempotency_conflict")
+	send(t, http.StripPrefix("/b", empty), "POST /b/orders/7/pay", "k", 409, "idempotency_conflict") // Only the tag differs.
+	send(t, payingShop(keeper, handler, unpaid, emptySession(errors.New("no session"))), payOrder7, "k", 503)
+	stranger := requestTo(payOrder7, "k")
+	stranger.Header.Set("X-Account", "other")
+	wantText(t, do(empty, stranger).Body.String(), "invalid_request")
+	expectRuns(t, handler, 1)
+}
+
+func TestInterruptedKeyWithoutOrder(t *testing.T) {
+	keeper, handler, lookup := newKeeper(), respondingWith(500, ""), saying(onced.OrderUnpaid, onced.OrderPaid)
+	full, empty := payingShop(keeper, handler, lookup), payingShop(keeper, handler, lookup, emptySession(nil))
+	send(t, full, payOrder7, "k", 500)
+	wantText(t, send(t, empty, payOrder7, "k", 409, "outcome_unknown").Header().Get("Onced-Outcome"), "unknown")
+	send(t, full, payOrder7, "l", 409, "guard_already_done")
+	send(t, empty, payOrder7, "k", 409, "guard_already_done")
+	expectRuns(t, handler, 1)
+}
+
+func TestRunningAndExpiredKeyWithoutOrder(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		keeper, unpaid := newKeeper(), saying(onced.OrderUnpaid)
+		handler := &charge{then: func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) }}
+		empty := payingShop(keeper, handler, unpaid, emptySession(nil))
+		go send(t, payingShop(keeper, handler, unpaid, func(o *client.Options) { o.Tombstone = time.Hour }), payOrder7, "k", 200)
+		synctest.Wait()
+		send(t, empty, payOrder7, "k", 409, "request_in_progress")
+		send(t, payingShop(keeper, handler, unpaid, emptySession(nil), func(o *client.Options) { o.Wait = time.Minute }), payOrder7, "k", 200)
+		time.Sleep(onced.DefaultRetention + time.Minute)
+		send(t, empty, payOrder7, "k", 409, "key_expired")
+		expectRuns(t, handler, 1)
+	})
+}
+
+func inEmergency(o *client.Options) {
+	o.Mode, o.RecordFor = client.Emergency, time.Second
+}
+
+func TestEmergencyPaysOnceWithoutCluster(t *testing.T) {
+	withNodes(t, func(t *testing.T, cluster *client.Client, n *network) {
+		n.become(always(refuse))
+		handler := &charge{then: func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }}
+		lookup := saying(onced.OrderUnpaid, onced.OrderPending, onced.OrderFailed, onced.OrderPaid)
+		h := payingShop(cluster, handler, lookup, inEmergency)
+		send(t, h, payOrder7+" card", "a", 200, "card")
+		send(t, h, payOrder7, "b", 409, "guard_in_progress", "same_key")
+		send(t, h, payOrder7, "", 200)
+		time.Sleep(time.Hour)
+		for _, key := range []string{"a", "c", ""} {
+			send(t, h, payOrder7, key, 409, "guard_already_done")
+		}
+		stranger := requestTo(payOrder7, "d")
+		stranger.Header.Del("X-Account")
+		if w := do(h, stranger); w.Code != http.StatusUnauthorized {
+			t.Errorf("a request without an account got %d %s", w.Code, w.Body)
+		}
+		expectRuns(t, handler, 2)
+
+		send(t, payingShop(cluster, handler, lookup, observing), payOrder7, "e", 200)
+		send(t, protect(cluster, handler, inEmergency), payOrder7, "e", 200)
+		n.become(always(deliver)) // Virtual time stands still while Close waits for a report.
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestEmergencyRefusesWithoutRecord(t *testing.T) {
+	ordering := func(order []string, err error) func(*client.Options) {
+		return func(o *client.Options) { o.Pays.Order = func(*http.Request) ([]string, error) { return order, err } }
+	}
+	failing := func(context.Context, []string) (onced.OrderStatus, error) { return onced.OrderUnpaid, io.EOF }
+	slow := func(context.Context, []string) (onced.OrderStatus, error) {
+		time.Sleep(11 * time.Second)
+		return onced.OrderUnpaid, nil
+	}
+	joined := func(o *client.Options) {
+		o.Routes, o.Pays = map[string]client.Route{payPattern: {Pays: o.Pays}}, client.Pays{}
+	}
+	for name, c := range map[string]struct {
+		tune   func(*client.Options)
+		line   string
+		status int
+		code   string
+	}{
+		"paid":             {paying(saying(onced.OrderPaid)), payOrder7, 409, "guard_already_done"},
+		"a failed lookup":  {paying(failing), payOrder7, 409, "guard_in_progress"},
+		"a slow lookup":    {paying(slow), payOrder7, 409, "guard_in_progress"},
+		"a wrong status":   {paying(saying("open")), payOrder7, 409, "guard_in_progress"},
+		"no order":         {ordering(nil, nil), payOrder7, 400, "invalid_request"},
+		"a failed Order":   {ordering(nil, errors.New("no session")), payOrder7, 503, "unavailable"},
+		"a large body":     {func(o *client.Options) { o.MaxRequest = 1 }, payOrder7 + " card", 413, "request_too_large"},
+		"another method":   {inEmergency, "PUT /orders/7/pay", 503, "unavailable"},
+		"two joined calls": {joined, payOrder7 + ",track", 400, "ambiguous"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNodes(t, func(t *testing.T, cluster *client.Client, n *network) {
+				handler := respondingWith(201, "")
+				h := muxOf(protect(cluster, handler, paying(saying(onced.OrderUnpaid)), inEmergency, c.tune), "/orders/{order}/")
+				send(t, h, c.line, "k", c.status, c.code)
+				time.Sleep(time.Minute)
+				expectRuns(t, handler, 0)
+				_, err := n.keeper.Get(t.Context(), onced.GetRequest{ID: keyOf("k")})
+				wantCode(t, err, onced.CodeKeyNotFound)
+			})
+		})
+	}
+}
+
+func TestEmergencyRecordsKeys(t *testing.T) {
+	withNodes(t, func(t *testing.T, cluster *client.Client, n *network) {
+		in, handler := newInbox(n), respondingWith(201, "ch_1")
+		lookup := saying(onced.OrderUnpaid, onced.OrderPaid)
+		send(t, payingShop(cluster, handler, lookup, inEmergency), payOrder7, "k", 201)
+		synctest.Wait()
+		send(t, payingShop(cluster, handler, lookup), payOrder7, "k", 201, "ch_1")
+		expectRuns(t, handler, 1)
+		in.want(t, time.Minute, "[] map["+payPattern+":1]")
+	})
+}

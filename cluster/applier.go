@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +18,7 @@ import (
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/replicas"
+	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/legacy"
 	"github.com/onced/onced/store"
 )
@@ -263,4 +267,87 @@ func (r *changeRecorder) PutRow(id onced.ID, old, row *fsm.Row) {
 		r.changes = append(r.changes, leaseChange{from, to})
 	}
 	r.Tx.PutRow(id, old, row)
+}
+
+// appliedIndex is the index of the last entry in the table. Readers can wait for it.
+type appliedIndex struct {
+	index atomic.Uint64
+
+	mu      sync.Mutex
+	changed chan struct{} // closed when index changes; nil if there are no waiters
+}
+
+func (a *appliedIndex) load() uint64 { return a.index.Load() }
+
+func (a *appliedIndex) store(index uint64) {
+	a.index.Store(index)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.changed != nil {
+		close(a.changed)
+		a.changed = nil
+	}
+}
+
+// wait waits until the table contains the entry at index, or until ctx ends.
+func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
+	for a.index.Load() < index {
+		a.mu.Lock()
+		if a.changed == nil {
+			a.changed = make(chan struct{})
+		}
+		changed := a.changed
+		a.mu.Unlock()
+		if a.index.Load() >= index { // it may have changed before the channel existed
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// errBadEntry marks a failure that can be the same on every node, because a log entry causes it.
+var errBadEntry = errors.New("keep the data directory, and follow docs/backup.md#an-entry-cannot-be-applied")
+
+// badEntry returns the error for an entry that has failed. An entry from a newer release and a verdict have their own advice.
+func badEntry(index uint64, cause error) error {
+	if Refused(cause) {
+		return cause
+	}
+	if errors.Is(cause, fsm.ErrDiverged) {
+		return fmt.Errorf("%w; keep the data directory, and follow %s", cause, replicas.Guide)
+	}
+	return fmt.Errorf("entry %d cannot be applied: %w; %w", index, cause, errBadEntry)
+}
+
+// applyOrLocate applies entries in one write. If that fails, it applies them one by one. Nodes group entries differently,
+// but this way, all of them name the same entry, and their tables have everything before it.
+func (a *applier) applyOrLocate(logs []*raft.Log, responses []any) error {
+	err := a.apply(logs, responses)
+	switch {
+	case err == nil, a.dir.Err() != nil, disk.Is(err): // No entry is at fault if the machine has failed.
+		return err
+	case len(logs) == 1:
+		return badEntry(logs[0].Index, err)
+	case a.table.Applied() >= logs[0].Index: // The write has happened, so it cannot be repeated.
+		return err
+	}
+	for i := range logs {
+		if err := a.applyOrLocate(logs[i:i+1], responses[i:i+1]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// catchPanic turns a panic into an error, and logs its stack. It must be deferred.
+func (a *applier) catchPanic(err *error) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("%v", cause)
+		a.log.Error("the state machine has panicked", "error", *err, "stack", string(debug.Stack()))
+	}
 }

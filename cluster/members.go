@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,9 +16,11 @@ import (
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/internal/propose"
+	"github.com/onced/onced/cluster/internal/seat"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/store"
 )
 
 const (
@@ -322,4 +325,283 @@ func (n *Node) hasCaughtUp(ctx context.Context, m raft.Server) bool {
 	applied := n.applier.index.load() // before the call, during which a busy leader applies many entries
 	s, err := n.stateOf(ctx, m)
 	return err == nil && !s.CatchingUp && s.AppliedIndex+maxLearnerLag >= applied
+}
+
+// Membership returns this node's name, the ID of its cluster, and the number of members. The ID is "" and the number
+// is 0 until the node knows them. It does not call other nodes.
+func (n *Node) Membership() (node, clusterID string, members int) {
+	return n.cfg.NodeID, n.ClusterID(), len(n.memberList())
+}
+
+// replaceAfter is how long a member must have been silent before another node can replace it.
+const replaceAfter = time.Minute
+
+// removeReplaced removes the member old, so that the node at addr can take its place. It returns after the removal is
+// committed. A *admin.MembershipError with the status 425 means that the node should ask again later.
+func (n *Node) removeReplaced(ctx context.Context, r *raft.Raft, old raft.Server, addr raft.ServerAddress) error {
+	name := peer.NodeName(old.ID)
+	if old.ID == n.serverID || old.Address != addr && n.responds(ctx, old) {
+		return admin.MembershipErrorf(http.StatusConflict, "member %s is running at %s: stop it before you replace it", name, old.Address)
+	}
+	if n.losses.of(old.ID) != nil {
+		return refuseHiding(name)
+	}
+	if silence := n.silences.of(old.ID); silence < replaceAfter {
+		return admin.MembershipErrorf(http.StatusTooEarly, "member %s has been silent for %.0f of the required %.0f seconds",
+			name, silence.Seconds(), replaceAfter.Seconds())
+	}
+	members := n.memberList()
+	if i := slices.IndexFunc(members, isCatchingUp); i >= 0 && old.Suffrage == raft.Voter {
+		return admin.MembershipErrorf(http.StatusTooEarly, "member %s must become a voter first; if it is down for good, remove it",
+			peer.NodeName(members[i].ID))
+	}
+	if n.checkRemoval(old, false) != nil {
+		return admin.MembershipErrorf(http.StatusTooEarly, "a majority of the voters other than %s must be running", name)
+	}
+	if err := r.RemoveServer(old.ID, 0, memberChangeTimeout).Error(); err != nil {
+		return fmt.Errorf("removing %s: %w", old.ID, err)
+	}
+	n.log.Warn("removed a silent member because a new node is replacing it", "member", old.ID, "new_address", addr)
+	return nil
+}
+
+// responds reports whether a node with the member's name responds at its address.
+func (n *Node) responds(ctx context.Context, m raft.Server) bool {
+	_, err := n.stateOf(ctx, n.bootstrapper.Seat().Locate(m))
+	return err == nil
+}
+
+// silences records how long members have not responded to the leader's heartbeats. Unlike other calls, a heartbeat
+// reaches only the member's own server ID, and not an empty node with the same name and address. A new leader
+// counts from its election.
+type silences struct {
+	mu       sync.Mutex
+	failures map[raft.ServerID]failedHeartbeat // the last one of each member that is silent
+}
+
+type failedHeartbeat struct{ at, lastContact time.Time }
+
+// observe processes a Raft observation.
+func (s *silences) observe(observation any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch o := observation.(type) {
+	case raft.LeaderObservation:
+		clear(s.failures)
+	case raft.ResumedHeartbeatObservation:
+		delete(s.failures, o.PeerID)
+	case raft.FailedHeartbeatObservation:
+		if s.failures == nil {
+			s.failures = make(map[raft.ServerID]failedHeartbeat)
+		}
+		s.failures[o.PeerID] = failedHeartbeat{time.Now(), o.LastContact}
+	}
+}
+
+// of returns how long a member has been silent. It ignores old failures, because Raft can drop the observation
+// that the member responds again.
+func (s *silences) of(id raft.ServerID) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, ok := s.failures[id]
+	if !ok || time.Since(f.at) > 2*raftMessageTimeout {
+		return 0
+	}
+	return f.at.Sub(f.lastContact)
+}
+
+const removalInterval = time.Second
+
+// watchRemoval stops this node after it was removed from the cluster.
+//
+// The log may never tell the node, because the leader stops sending entries to it. Therefore, a
+// node asks whether it is still a member if the membership does not include it or if it knows no
+// leader. Only the leader's answer counts.
+func (n *Node) watchRemoval() {
+	every(n.ctx, removalInterval, func() {
+		leader, _ := n.leader.Get()
+		isMember := slices.ContainsFunc(n.memberList(), func(m raft.Server) bool { return m.ID == n.serverID })
+		if !leader.Self && (leader.Name == "" || !isMember) && !n.hasLeftRaft() && n.wasRemoved() && !n.staysAfterRemoval() {
+			n.fail(n.bootstrapper.Removed())
+		}
+	})
+}
+
+// wasRemoved asks every node that this one knows whether it is still a member.
+func (n *Node) wasRemoved() bool {
+	request, err := json.Marshal(memberRequest{ID: string(n.serverID)})
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, responseTimeout)
+	defer cancel()
+	nodes := n.knownNodes()
+	replies := n.callAll(ctx, nodes, pathIsMember, request)
+	for range nodes {
+		var isMember bool
+		if r := <-replies; r.err == nil && json.Unmarshal(r.body, &isMember) == nil {
+			return !isMember
+		}
+	}
+	return false
+}
+
+// knownNodes returns the addresses of all nodes that this one has heard of.
+func (n *Node) knownNodes() []raft.Server {
+	var nodes []raft.Server
+	add := func(addr string) {
+		server := raft.Server{Address: raft.ServerAddress(addr)}
+		if addr != "" && addr != n.link.Addr() && !slices.Contains(nodes, server) {
+			nodes = append(nodes, server)
+		}
+	}
+	for _, m := range n.memberList() {
+		add(string(m.Address))
+	}
+	for _, p := range n.cfg.Peers {
+		add(p.Address)
+	}
+	add(n.cfg.Join)
+	leader, _ := n.leader.Get()
+	add(leader.Addr)
+	return nodes
+}
+
+// handleIsMember reports whether a server ID belongs to a member. Other nodes forward the call to
+// the leader.
+func (n *Node) handleIsMember(ctx context.Context, req memberRequest) (any, error) {
+	leader, _ := n.leader.Get()
+	switch {
+	case leader.Self:
+		isMember := false
+		err := n.changeMembers(ctx, func(r *raft.Raft) error { // not during a change, which may still fail
+			isMember = slices.ContainsFunc(n.memberList(), func(m raft.Server) bool { return string(m.ID) == req.ID })
+			return r.VerifyLeader().Error()
+		})
+		if err != nil {
+			return nil, err // the function may still be running
+		}
+		return isMember, nil
+	case leader.Name != "" && !req.Forwarded:
+		req.Forwarded = true
+		request, err := json.Marshal(req)
+		if err != nil {
+			return nil, err
+		}
+		response, err := n.link.Call(ctx, leader.Addr, pathIsMember, request)
+		return json.RawMessage(response), err
+	}
+	return nil, propose.ErrNoLeader
+}
+
+// Move allows a stopped node to start at the address that cfg advertises, with its data and in the same cluster. It returns
+// the addresses that the node leaves, or none if it is there already. See package seat.
+func Move(ctx context.Context, cfg Config) (from []string, err error) {
+	cfg = cfg.withDefaults()
+	if err := peer.CheckAddr(cfg.ClusterAdvertise); err != nil {
+		return nil, bootstrap.Refusef("the new address: %w", err)
+	}
+	if err := checkDataDir(cfg.DataDir); err != nil {
+		return nil, err
+	}
+	dir, err := store.Open(cfg.DataDir, store.Options{
+		Fatal:      func(error) {}, // each write also returns its error
+		StallLimit: time.Minute, Logger: cfg.Logger, FS: cfg.FS, Keys: cfg.EncryptionKeys,
+	})
+	if err != nil {
+		return nil, bootstrap.Refusef("%w", err)
+	}
+	defer func() { err = errors.Join(err, dir.Close()) }()
+	id, _ := dir.Identity()
+	if err := cfg.checkOwner(id); err != nil {
+		return nil, err
+	}
+	port, err := cfg.openPort(id.ServerID, "127.0.0.1:0", "") // only for calls to the old address
+	if err != nil {
+		return nil, err
+	}
+	defer port.Close()
+	if from, err = seat.Move(ctx, dir, port, cfg.ClusterAdvertise); errors.Is(err, seat.ErrRefused) {
+		return nil, bootstrap.Refusef("%w", err)
+	}
+	return from, err
+}
+
+// newGuard returns the guard of this node's seat.
+func (n *Node) newGuard() (*seat.Guard, error) {
+	peers := make(map[string]string)
+	for _, p := range n.cfg.Peers {
+		peers[p.ID] = p.Address
+	}
+	link, _ := n.link.(seat.Link)
+	guard, err := seat.New(seat.Config{
+		ServerID: n.serverID, Addr: n.link.Addr(), Peers: peers, Join: n.cfg.Join, Dir: n.dir, Link: link,
+		View: n.seatView, Report: n.findings.Set,
+	})
+	if err != nil {
+		return nil, bootstrap.Refusef("%w", err)
+	}
+	return guard, nil
+}
+
+func (n *Node) seatView() seat.View {
+	r := n.raft.Load()
+	if r == nil {
+		return seat.View{}
+	}
+	applied := n.applier.index.load()
+	members := r.GetConfiguration().Configuration().Servers // The list of the node can be older than applied.
+	leader, _ := n.leader.Get()
+	return seat.View{Members: members, Applied: applied, Last: r.LastIndex(), Current: n.caughtUp.Load() && leader.Name != ""}
+}
+
+const addressInterval = 250 * time.Millisecond
+
+// updateAddress stores the addresses of members that have moved. The leader's own also differs if a restore or a recovery
+// has created its data directory.
+func (n *Node) updateAddress(ctx context.Context) {
+	guard := n.bootstrapper.Seat()
+	for ctx.Err() == nil {
+		if _, ok := guard.NextChange(n.memberList()); !ok {
+			sleep(ctx, addressInterval)
+			continue
+		}
+		err := n.changeMembers(ctx, func(r *raft.Raft) error {
+			m, ok := guard.NextChange(n.memberList())
+			if !ok {
+				return nil
+			}
+			// For a member, this changes only the address. A voter remains one.
+			if err := r.AddNonvoter(m.ID, m.Address, 0, memberChangeTimeout).Error(); err != nil {
+				return err
+			}
+			n.log.Info("updated the address of a member", "member", m.ID, "address", m.Address)
+			return nil
+		})
+		if err != nil && ctx.Err() == nil {
+			n.log.Warn("updating the address of a member", "error", err)
+			sleep(ctx, promoteInterval)
+		}
+	}
+}
+
+// claimMemory is longer than the pause between two attempts of another cluster to reach its member.
+const claimMemory = 15 * time.Second
+
+// watchClaims reports that this node is a cluster of its own at the name and address of another cluster's member. That is a
+// member that was rebuilt without its peers.
+func (n *Node) watchClaims() {
+	port, ok := n.link.(*peer.Port)
+	if !ok || n.cfg.ClusterID != "" {
+		return
+	}
+	every(n.ctx, time.Second, func() {
+		text := ""
+		if claim := port.LastClaim(); time.Since(claim.At) < claimMemory && len(n.memberList()) == 1 {
+			text = fmt.Sprintf("%[1]s is the only member of cluster %[2]s, but cluster %[3]s has a member %[1]s at its address, so retries "+
+				"that reach this node can run again. If it was rebuilt, stop it, move its data directory aside and keep it, and start it "+
+				"with peers and --replace %[1]s. If the other cluster is an old one, stop its nodes", n.cfg.NodeID, n.ClusterID(), claim.ClusterID)
+		}
+		n.findings.Set(admin.FindingStrayNode, text)
+	})
 }

@@ -1,36 +1,69 @@
-//go:build slow
-
-package cluster_test
+package cluster
 
 import (
+	"context"
+	"sync"
 	"testing"
+	"time"
 
-	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/lab/testenv"
 )
 
-// TestReadMajority verifies which caller saves the leader from asking the other nodes before a read. Any other one would
-// allow stale reads.
-func TestReadMajority(t *testing.T) {
-	for _, tc := range []struct {
-		nodes int
-		want  bool
-	}{{3, true}, {5, false}} {
-		c := startCluster(t, tc.nodes, nil)
-		leader, follower := c.nodes[c.leader()], c.nodes[c.follower()]
-		term := leader.LocalStatus().Term
-		if got := leader.IndexConfirmedBy(follower, term); got != tc.want {
-			t.Errorf("the leader and a follower are a majority of %d: got %v", tc.nodes, got)
+// TestSharedCall starts callers that repeat their call at once. Each call must get the result of a run that has started
+// after it, and many callers must share all their runs.
+func TestSharedCall(t *testing.T) {
+	for _, callers := range []int{1, 2, 2 * manyCallers, 5 * manyCallers} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			const calls, duration = 100, 3 * time.Millisecond
+			runs := 0
+			s := &sharedCall[time.Time]{run: func() (time.Time, error) {
+				started := time.Now()
+				runs++
+				time.Sleep(duration)
+				return started, nil
+			}}
+			var group sync.WaitGroup
+			for i := range callers {
+				group.Go(func() {
+					for range calls {
+						time.Sleep(time.Duration(i) * time.Microsecond) // the callers do not return at exactly the same time
+						called := time.Now()
+						started, err := s.call(t.Context())
+						if err != nil || started.Before(called) {
+							t.Errorf("a call at %v got a run that started at %v, %v", called, started, err)
+						}
+					}
+				})
+			}
+			group.Wait()
+			if callers >= manyCallers && runs > calls+2 {
+				t.Errorf("%d callers needed %d runs for %d calls each", callers, runs, calls)
+			}
+		})
+	}
+}
+
+// TestSharedCallWithFewerCallers verifies that a call does not wait long for others that do not return.
+func TestSharedCallWithFewerCallers(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		s := &sharedCall[int]{run: func() (int, error) { return 0, nil }}
+		var group sync.WaitGroup
+		for range 2 * manyCallers {
+			group.Go(func() { s.call(t.Context()) })
 		}
-		for name, caller := range map[string]struct {
-			node *cluster.Node
-			term uint64
-		}{"the leader itself": {leader, term}, "a follower in an earlier term": {follower, term - 1}, "a follower in a later term": {follower, term + 1}} {
-			if leader.IndexConfirmedBy(caller.node, caller.term) {
-				t.Errorf("%s counts toward the majority of %d", name, tc.nodes)
+		group.Wait()
+		for _, longest := range []time.Duration{maxCallerPause, 0} {
+			start := time.Now()
+			if _, err := s.call(t.Context()); err != nil || time.Since(start) > longest {
+				t.Errorf("the call took %v, want at most %v; error: %v", time.Since(start), longest, err)
 			}
 		}
-		if follower.IndexConfirmedBy(leader, term) {
-			t.Errorf("a follower of %d has served a read", tc.nodes)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		s.run = func() (int, error) { time.Sleep(time.Second); return 0, nil }
+		if _, err := s.call(ctx); err == nil {
+			t.Error("a canceled call has succeeded")
 		}
-	}
+		time.Sleep(2 * time.Second) // until the run has ended
+	})
 }

@@ -202,3 +202,13 @@ func (x executor) exemptFromGap(id onced.ID, row *Row) error {
 	}
 	return x.cancelOwner(id, stored.ReleasedInGap(route.Gap.Since), int64(route.Gap.Until))
 }
+
+// RoutesAtStart returns the routes as they would be if the gap of WithGap began at the table's time. It returns nil if
+// there are none.
+func (m Meta) RoutesAtStart() *routelist.RouteList {
+	m.beginGap()
+	if l := m.RouteList(); len(l.Routes) > 0 {
+		return &l
+	}
+	return nil
+}

@@ -1,7 +1,11 @@
 package fsm
 
 import (
+	"cmp"
+	"encoding/binary"
 	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/onced/onced"
 )
@@ -134,4 +138,299 @@ func (x executor) refuse(o obstacle, paying onced.ID) *Row {
 	shown := *x.Meta().InGap(o.row)
 	shown.edit().Subject = &onced.Subject{OncePer: o.guard}
 	return &shown
+}
+
+// guardRow lists the records that can block another key, for one name and value of a guard. Their own rows say whether they do,
+// so a successful completion does not write the guard. The row is deleted with its last member.
+type guardRow struct {
+	id      onced.ID
+	encoded *Row // nil if the guard has no members
+	members []onced.ID
+}
+
+func (x reader) readGuard(id onced.ID) (guardRow, error) {
+	r, err := x.Row(id)
+	return guardRow{id: id, encoded: r, members: r.extra().Members}, err
+}
+
+// newGuardRow returns the row that a guard with these members has.
+func newGuardRow(id onced.ID, members ...onced.ID) guardRow {
+	g := guardRow{id: id, members: members}
+	if len(members) > 0 {
+		g.encoded = &Row{Phase: PhaseFree, Extra: &Extra{Members: members}}
+	}
+	return g
+}
+
+// putMembers replaces the members of a guard. g must be up to date.
+func (x executor) putMembers(g guardRow, members []onced.ID) {
+	if !slices.Equal(members, g.members) {
+		x.PutRow(g.id, g.encoded, newGuardRow(g.id, members...).encoded)
+	}
+}
+
+// GuardScope is the scope of the rows of guards. No request can name it, because it is not printable.
+const GuardScope = "\x7fguard"
+
+// allAccounts is the tenant of the guards that span accounts. It is not the name of a tenant.
+const allAccounts = "*"
+
+// LabelPrefixBytes is the length of a LabelPrefix.
+const LabelPrefixBytes = 8
+
+// LabelPrefix returns a short digest of a label's value, which has no zero bytes. It is stored, so it must never change.
+// An erased value has the same one as before.
+func LabelPrefix(value string) (prefix [LabelPrefixBytes]byte) {
+	if digest, erased := onced.LabelIndexDigest(value); erased {
+		return digest
+	}
+	binary.BigEndian.PutUint64(prefix[:], xxhash.Sum64String(onced.LabelValue(value))|0x8080808080808080)
+	return prefix
+}
+
+// GuardID returns the ID of the row for the guard g of a subject. Its key begins with the LabelPrefix of the value.
+func GuardID(tenant string, s *onced.Subject, g onced.Guard) onced.ID {
+	if g.AcrossAccounts {
+		tenant = allAccounts
+	}
+	prefix := LabelPrefix(s.Labels[g.Label])
+	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(s.AppendDigest(append(make([]byte, 0, 32), prefix[:]...), g))}
+}
+
+// orderGuardID returns the GuardID of a subject's order, which spans all tenants.
+func orderGuardID(s *onced.Subject) onced.ID { return GuardID("", s, s.Pays.Guard()) }
+
+// GuardIDs returns the GuardID of each guard of a subject, which can be nil. If both guards are equal, it returns one.
+func GuardIDs(tenant string, s *onced.Subject) (ids []onced.ID) {
+	for _, g := range s.Guards() {
+		ids = append(ids, GuardID(tenant, s, g))
+	}
+	return slices.Compact(ids)
+}
+
+// GuardIDs returns the guards that count the row with this ID, whatever the time. r can be nil.
+func (r *Row) GuardIDs(id onced.ID) []onced.ID {
+	if !r.isCounted() {
+		return nil
+	}
+	return r.withoutFailedOrder(GuardIDs(id.Tenant, r.subject()))
+}
+
+// withoutFailedOrder removes the order, which is the last of the row's guards, if the row no longer blocks it.
+func (r *Row) withoutFailedOrder(guards []onced.ID) []onced.ID {
+	if r.Extra.Standing.OrderFailed {
+		return guards[:len(guards)-1]
+	}
+	return guards
+}
+
+// guardSet is a subject, which can be nil, with its GuardIDs. Each of them costs a SHA-256 digest, so a reserve computes
+// them once, and passes them on.
+type guardSet struct {
+	subject *onced.Subject
+	ids     []onced.ID
+}
+
+func newGuardSet(tenant string, s *onced.Subject) guardSet { return guardSet{s, GuardIDs(tenant, s)} }
+
+// reuseFor is like newGuardSet, but returns g if that has the same subject.
+func (g guardSet) reuseFor(tenant string, s *onced.Subject) guardSet {
+	if g.subject == s {
+		return g
+	}
+	return newGuardSet(tenant, s)
+}
+
+// orderOf is like orderGuardID, but reuses g if that has the same subject.
+func (g guardSet) orderOf(s *onced.Subject) onced.ID {
+	if g.subject == s {
+		return g.ids[len(g.ids)-1]
+	}
+	return orderGuardID(s)
+}
+
+// isCounted reports whether the row has a guard that counts it, whatever the time. r can be nil.
+func (r *Row) isCounted() bool {
+	e := r.extra()
+	return e.Subject.IsGuarded() && r.Phase != PhaseFree && !e.Standing.Declined && !e.Standing.Allowed
+}
+
+// This file keeps the members of each guard up to date (spec §3.16, "Counted records").
+
+// The limits of a guard's members bound the work of a reserve.
+const (
+	maxSettledMembers = 4  // one is enough to refuse a key; the others matter if an operator deletes that
+	maxOpenMembers    = 64 // only imports and observed operations can be open together
+)
+
+// noID is the ID of no row.
+var noID onced.ID
+
+// member is a record in a guard.
+type member struct {
+	id     onced.ID
+	row    *Row
+	idle   bool // see isIdle
+	goesOn bool // it is a named operation that needs no person
+}
+
+// members returns the members of a guard that have not ended, except for one.
+func (x reader) members(guard, except onced.ID) (members []member, err error) {
+	g, err := x.readGuard(guard)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range g.members {
+		m := member{id: id}
+		if m.row, err = x.find(id); err == nil && m.row != nil && id != except {
+			if m.row.named() != nil {
+				m.goesOn, err = x.goesOn(id, m.row)
+			} else {
+				m.idle, err = x.isIdle(id, m.row)
+			}
+			members = append(members, m)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return members, nil
+}
+
+// membersOfTwin returns the other records of a tenant that have the same guard with the opposite AcrossAccounts. They count too,
+// so that neither a change of that option nor two routes that disagree about it let an account pay again.
+func (x reader) membersOfTwin(guard, own onced.ID) ([]member, error) {
+	if guard.Tenant == allAccounts {
+		guard.Tenant = own.Tenant
+	} else {
+		guard.Tenant = allAccounts
+	}
+	members, err := x.members(guard, own)
+	return slices.DeleteFunc(members, func(m member) bool { return m.id.Tenant != own.Tenant }), err
+}
+
+// deleteIdle deletes the idle ones among members. Their holders may only be slow, and must not start a step anymore.
+func (x executor) deleteIdle(members []member) error {
+	for _, m := range members {
+		if !m.idle {
+			continue
+		}
+		if err := cmp.Or(x.endSteps(m.id, m.row, x.now), x.put(m.id, m.row, nil)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// updateGuards keeps the guards up to date before row replaces old. Either can be nil. It can mark row as Shared.
+func (x executor) updateGuards(id onced.ID, old, row *Row, known guardSet) error {
+	was, is := old.isCounted(), row.isCounted()
+	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) && old.orderStatus() == row.orderStatus() {
+		return nil
+	}
+	var guards []onced.ID
+	if is {
+		guards = row.withoutFailedOrder(known.reuseFor(id.Tenant, row.subject()).ids)
+	}
+	for _, guard := range old.GuardIDs(id) {
+		if !slices.Contains(guards, guard) {
+			if err := x.leave(guard, member{id: id, row: old}); err != nil {
+				return err
+			}
+		}
+	}
+	for _, guard := range guards {
+		if err := x.join(guard, member{id: id, row: row}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mayBeMissing reports whether join can have left out or dropped the record old, although its guards must count row.
+func mayBeMissing(old, row *Row) bool {
+	return old.Extra.Standing.Shared && (old.Token != row.Token || old.IsOpen() && row.Settled())
+}
+
+// join adds a member to a guard, and drops those that no longer matter.
+func (x executor) join(guard onced.ID, joining member) error {
+	twins, err := x.membersOfTwin(guard, joining.id)
+	if err != nil {
+		return err
+	}
+	if err := x.deleteIdle(twins); err != nil {
+		return err
+	}
+	g, err := x.readGuard(guard)
+	if err != nil {
+		return err
+	}
+	if len(g.members) == 0 {
+		x.putMembers(g, []onced.ID{joining.id})
+		return nil
+	}
+	if err := x.share(g, joining.id); err != nil {
+		return err
+	}
+	others, err := x.members(guard, joining.id)
+	if err != nil {
+		return err
+	}
+	if err := x.deleteIdle(others); err != nil {
+		return err
+	}
+	var open, settled []member
+	for _, m := range append(others, joining) {
+		switch {
+		case m.idle:
+		case m.row.Settled():
+			settled = append(settled, m)
+		default:
+			open = append(open, m)
+		}
+	}
+	if len(open)+len(settled) > 1 {
+		joining.row.edit().Standing.Shared = true
+	}
+	end := func(m member) int64 { return m.row.ExpiresAt() + m.row.Tombstone }
+	slices.SortStableFunc(settled, func(a, b member) int { return cmp.Compare(end(b), end(a)) })
+	var ids []onced.ID
+	for _, m := range slices.Concat(settled[:min(len(settled), maxSettledMembers)], open[:min(len(open), maxOpenMembers)]) {
+		ids = append(ids, m.id)
+	}
+	if g, err = x.readGuard(guard); err != nil { // The idle members have left it.
+		return err
+	}
+	x.putMembers(g, ids)
+	return nil
+}
+
+// share marks the members of a guard as Shared, except for one. That includes those that have ended but are not deleted yet.
+func (x executor) share(g guardRow, except onced.ID) error {
+	for _, id := range g.members {
+		row, err := x.Row(id)
+		if err != nil {
+			return err
+		}
+		if id != except && !row.extra().Standing.Shared {
+			shared := *row
+			shared.edit().Standing.Shared = true
+			x.PutRow(id, row, &shared)
+		}
+	}
+	return nil
+}
+
+// leave removes a member from a guard.
+func (x executor) leave(guard onced.ID, m member) error {
+	if !m.row.Extra.Standing.Shared { // It is the only member, which saves reading the guard.
+		x.putMembers(newGuardRow(guard, m.id), nil)
+		return nil
+	}
+	g, err := x.readGuard(guard)
+	if err != nil {
+		return err
+	}
+	x.putMembers(g, slices.DeleteFunc(slices.Clone(g.members), func(id onced.ID) bool { return id == m.id }))
+	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/stored"
 )
 
 // ImportLevel is the feature level that imports need. Only an import sets Row.Imported, Row.AnyFingerprint, and
@@ -342,4 +344,308 @@ func ImportResult(r Result) ([]admin.ImportOutcome, error) {
 		outcomes[i] = admin.ImportOutcome(b)
 	}
 	return outcomes, nil
+}
+
+// This file imports an export over an earlier state of the same history, as a restore leaves it (spec §3.12). It needs NamedLevel.
+
+// isRestored reports whether a row was last reserved, renewed, or completed before the latest gap. The cluster may then have
+// missed what became of it.
+func (x reader) isRestored(r *Row) bool {
+	heard := max(r.CreatedAt, r.CompletedAt, r.extra().StartedAt, r.LeaseUntil-r.Lease)
+	if n := r.named(); n != nil {
+		heard = max(heard, n.Since)
+	}
+	return heard < x.Meta().gapSince()
+}
+
+// isSameRequest reports whether the fingerprints of two rows allow them to belong to the same request, even if one is erased.
+func isSameRequest(id onced.ID, a, b *Row) bool {
+	return a.AnyFingerprint || b.AnyFingerprint || a.Fingerprint == b.Fingerprint ||
+		(a.IsErased() || b.IsErased()) && stored.ErasedFingerprint(id, a.Fingerprint) == stored.ErasedFingerprint(id, b.Fingerprint)
+}
+
+// shareErasure erases both the table's row and the new row of an item if one is erased, and both belong to the same request. It
+// returns the table's row. old can be nil.
+func (x executor) shareErasure(id onced.ID, old, row *Row) (*Row, error) {
+	switch {
+	case old.StateAt(x.now) == onced.StateAbsent || old.IsErased() == row.IsErased() || !isSameRequest(id, old, row):
+		return old, nil
+	case old.IsErased() && old.Extra.ErasedAt < row.CreatedAt: // The key has been used again.
+		return old, nil
+	case old.IsErased():
+		if e := row.edit(); row.hasSteps() {
+			e.StepSeed = row.stepSeed(id)
+		}
+		row.Extra.ErasedAt = old.Extra.ErasedAt
+		return old, nil
+	case row.StateAt(x.now) == onced.StateAbsent && old.CreatedAt > row.CreatedAt: // The key has been used again.
+		return old, nil
+	}
+	if err := x.eraseImported(id, old); err != nil {
+		return nil, err
+	}
+	return x.Row(id)
+}
+
+// eraseImported erases a row, which can be nil, with its steps.
+func (x executor) eraseImported(id onced.ID, row *Row) error {
+	if row == nil || row.IsErased() {
+		return nil
+	}
+	x.requestPurge()
+	return x.eraseRecord(id, &command.Erase{})
+}
+
+// supersedes reports whether the row of an exported item is a later state of the key than old.
+func (x reader) supersedes(id onced.ID, old, row *Row) bool {
+	switch {
+	case old.isMissingStep():
+		return !row.isMissingStep()
+	case !x.isRestored(old):
+		return false
+	case row.CreatedAt != old.CreatedAt: // The key became unused, and was reserved again.
+		return row.CreatedAt > old.CreatedAt && !(old.Settled() && dropsGuard(id, old, row))
+	case !isSameRequest(id, old, row) || row.Attempt < old.Attempt:
+		return false
+	case old.Settled() && old.extra().Standing.OrderPaid: // See storeLateResponse.
+		return row.Settled() && row.CompletedAt > old.CompletedAt
+	case old.Settled(): // See reopenWithoutResult.
+		return old.extra().Step != nil && row.Attempt > old.Attempt
+	case row.Settled():
+		return true
+	case old.isAheadOf(row):
+		return false
+	case row.hasSteps() && row.named() == nil && row.subject().IsGuarded() && !old.Imported: // See isIdle and paymentToCheck.
+		return true
+	}
+	return row.Attempt > old.Attempt || row.isAheadOf(old) || !row.IsErased() && row.Checkpoint != nil && string(row.Checkpoint) != string(old.Checkpoint)
+}
+
+// dropsGuard reports whether old blocks an order that row lacks. The item can be from an unrelated cluster, so that is a conflict.
+func dropsGuard(id onced.ID, old, row *Row) bool {
+	kept := GuardIDs(id.Tenant, row.subject())
+	return slices.ContainsFunc(old.GuardIDs(id), func(guard onced.ID) bool { return !slices.Contains(kept, guard) })
+}
+
+// replaceRow stores a row that supersedes old. It deletes the restored steps that the source no longer has.
+func (x executor) replaceRow(id onced.ID, old, row *Row, item *command.Item) (err error) {
+	isSameRecord := row.CreatedAt == old.CreatedAt
+	if row.Token = old.Token; !isSameRecord { // The holder of old must not complete another request.
+		if row.Token, err = x.nextToken(); err != nil {
+			return err
+		}
+	}
+	row.keepSteps(old)
+	for _, s := range old.extra().Steps {
+		stepID := old.stepID(id, s.Name)
+		step, err := x.Row(stepID)
+		isGone := !isSameRecord || item.Operation != nil && !slices.Contains(item.Operation.Required, s.Name)
+		if err == nil && isGone && step != nil && !step.Imported && x.isRestored(step) {
+			err = x.put(stepID, step, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return x.put(id, old, row)
+}
+
+// importRoutes remembers the settings with which another cluster's keys were written, so that spec §3.11 protects those keys here,
+// too. encoded is the result of Routes.Append.
+func (x executor) importRoutes(encoded []byte) (Outcome, error) {
+	if len(encoded) == 0 {
+		return OutcomeDone, nil
+	}
+	routes, err := DecodeRoutes(encoded)
+	if err != nil {
+		return 0, err
+	}
+	meta := x.Meta()
+	e := editRoutes(meta)
+	for _, r := range routes.List {
+		if !e.importRoute(r) {
+			return OutcomeTooManyRoutes, nil
+		}
+	}
+	meta.Routes = e.result(meta.Routes)
+	x.PutMeta(meta)
+	return OutcomeDone, nil
+}
+
+// importRoute reports whether there was room for the route. It never overrules an operator or a refusal.
+func (e *routeEditor) importRoute(r routelist.RouteState) bool {
+	s := e.Find(r.ID)
+	isNew := s == nil
+	if isNew {
+		if s = e.add(r.ID, r.Route); s == nil {
+			return false
+		}
+		s.SeenAt = e.Now - onced.Instant(routelist.ClaimMemory.Milliseconds()) // No gateway runs it here yet.
+	}
+	s.LiveUntil, s.GuardedUntil = max(s.LiveUntil, r.LiveUntil), max(s.GuardedUntil, r.GuardedUntil)
+	if s.Status == routelist.RouteActive || s.Status == routelist.RouteRetired || !isNew && len(e.Hides(s.Claim())) > 0 {
+		return true
+	}
+	s.Status, s.RefusedAt, s.InUse = routelist.RouteActive, 0, false
+	s.AcceptedAt, s.Gap = max(s.AcceptedAt, r.AcceptedAt), e.merge(s.Gap, r.Gap)
+	s.Replaces = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Replaces, r.Replaces))))
+	if e.Gap.Cause != "" {
+		e.addGap(s, e.Gap.Cause, e.Gap.Since)
+	}
+	// Gateways that have started before the import must claim their routes again. One that has keys of its own keeps working, and
+	// the status reports it.
+	for i := range e.Routes {
+		if o := &e.Routes[i]; o != s && e.Running(o) && o.LiveUntil <= e.Now && o.Service != "" && o.MayShareService(&s.Route) {
+			o.Status, o.UnguardedAt = routelist.RouteWaiting, 0
+		}
+	}
+	return true
+}
+
+// This file exports and imports operations that have steps or a name. Their steps are items of their own.
+
+// missingStep is the reason of a step that an imported operation has begun. It is stored, so it must not change.
+const missingStep = "the step began before its operation was imported, and no import has had its result"
+
+// isMissingStep reports whether a row only stands in for the item of a step.
+func (r *Row) isMissingStep() bool { return r.Imported && r.UnknownReason == missingStep }
+
+// exportOperation returns admin.Item.Operation.
+func (r *Row) exportOperation(now int64) *admin.ItemOperation {
+	e, o := r.extra(), &admin.ItemOperation{}
+	if n := e.Named; n != nil && !r.IsErased() {
+		o = &admin.ItemOperation{Name: n.Name, Account: n.Account, Caller: n.Caller, Input: n.Input, Payment: n.Payment, Replaced: n.Replaced}
+		if n.Canceled != 0 {
+			o.Canceled = n.Canceled.String()
+		}
+	} else if len(r.stepNames(now)) == 0 {
+		return nil
+	}
+	o.StepSeed, o.RanOutsideSteps = e.StepSeed, e.Standing.RanOutsideSteps
+	if r.IsOpen() && !r.IsErased() {
+		o.Tag = stored.TagOf(r.Owner)
+	}
+	for _, s := range e.Steps {
+		o.Steps = append(o.Steps, s.Name)
+		switch {
+		case s.Skipped:
+			o.Skipped = append(o.Skipped, s.Name)
+		case s.Done || s.ReleasedIn == 0 && (!r.isCanceled() || s.Name != e.Named.Payment): // A canceled payment has no record.
+			o.Required = append(o.Required, s.Name)
+		}
+	}
+	return o
+}
+
+func openOperationMessage(o *admin.ItemOperation) *command.OpenOperation {
+	if o == nil {
+		return nil
+	}
+	m := &command.OpenOperation{
+		Steps: o.Steps, Skipped: o.Skipped, Required: o.Required, Payment: o.Payment, Replaced: o.Replaced,
+		StepSeed: o.StepSeed, RanOutsideSteps: o.RanOutsideSteps, Tag: o.Tag,
+	}
+	if o.Name != "" {
+		m.Call = &command.Call{Name: o.Name, Account: o.Account, Caller: o.Caller, Input: o.Input}
+	}
+	for outcome := range cancelReasons {
+		if outcome.String() == o.Canceled {
+			m.Canceled = uint32(outcome)
+		}
+	}
+	return m
+}
+
+// importOperation gives a new row its steps. An unknown row becomes unfinished, and waits for an operator if it has a name. o can
+// be nil.
+func (r *Row) importOperation(o *command.OpenOperation, now int64) {
+	if o == nil {
+		return
+	}
+	e := r.edit()
+	e.StepSeed = o.StepSeed
+	for _, name := range o.Steps {
+		s := StepName{Name: name, Skipped: slices.Contains(o.Skipped, name)}
+		if !s.Skipped && !slices.Contains(o.Required, name) {
+			s.ReleasedIn = releasedElsewhere
+		}
+		e.Steps = append(e.Steps, s)
+	}
+	if !r.IsOpen() {
+		return
+	}
+	r.Phase, r.Retry, r.EarlierMayHaveRun, r.Owner = PhaseRunning, true, len(o.Steps) > 0, o.Tag
+	e.Resumable, e.Standing.RanOutsideSteps = true, o.RanOutsideSteps
+	if c := o.Call; c != nil {
+		e.Named = &Named{
+			Name: c.Name, Account: c.Account, Caller: c.Caller, Input: c.Input,
+			Since: now, Stopped: onced.StoppedByGap, Payment: o.Payment, Replaced: o.Replaced, Canceled: Outcome(o.Canceled),
+		}
+	}
+}
+
+// releasedElsewhere is the StepName.ReleasedIn of a step that was released before an import. No attempt has this number.
+const releasedElsewhere = 1<<31 - 1
+
+// importSteps ties the steps of an imported operation to it, whether their own items come earlier or later.
+func (x executor) importSteps(id onced.ID, item *command.Item, changed bool) error {
+	if item.Operation == nil { // The ID of a value need not be valid for a row.
+		return nil
+	}
+	op, err := x.Row(id)
+	if err != nil || !op.hasSteps() {
+		return err
+	}
+	// A step is unknown until its item arrives, or a resume after an incomplete import would repeat it. If only this cluster
+	// has erased the operation, such a record also keeps the content of the item out.
+	if op.IsOpen() && changed || op.IsErased() && !item.Erased {
+		for _, name := range item.Operation.Required {
+			missing := &command.Item{
+				Unknown: true, UnknownReason: missingStep, Erased: op.IsErased(), Route: op.Route, CreatedAtMs: op.CreatedAt, RetentionMs: op.Retention,
+			}
+			step, err := x.find(op.stepID(id, name))
+			if err == nil && step == nil && op.stepIndex(name) >= 0 {
+				_, err = x.importRow(op.stepID(id, name), missing, 0)
+			} else if err == nil && op.IsErased() {
+				err = x.eraseImported(op.stepID(id, name), step)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	if op.Settled() {
+		return x.endSteps(id, op, op.ExpiresAt())
+	}
+	return x.endSteps(id, op, never)
+}
+
+// followsImports reports whether a later import can change the row. That ends when it is resumed.
+func (r *Row) followsImports() bool {
+	return r.Imported && (r.named() == nil || r.named().Stopped == onced.StoppedByGap)
+}
+
+// isAheadOf reports whether the row is an operation with steps or a name that has gone further than old in some respect.
+func (r *Row) isAheadOf(old *Row) bool {
+	if n, was := r.named(), old.named(); n != nil && !r.IsErased() &&
+		(was == nil || n.Canceled != 0 && was.Canceled == 0 || n.Replaced && !was.Replaced || n.Payment != "" && was.Payment == "") {
+		return true
+	}
+	return slices.ContainsFunc(r.extra().Steps, func(s StepName) bool {
+		at := old.stepIndex(s.Name)
+		return at < 0 || s.Skipped && !old.Extra.Steps[at].Skipped
+	})
+}
+
+// keepSteps copies from old, which r replaces, what the item lacks: the operation of a step, or the steps of an operation.
+func (r *Row) keepSteps(old *Row) {
+	was := old.extra()
+	if was.Step != nil {
+		e := r.edit()
+		e.Step, e.EndsAt = was.Step, was.EndsAt
+	}
+	if old.hasSteps() && !r.hasSteps() && r.Settled() && r.CreatedAt == old.CreatedAt {
+		e := r.edit()
+		e.Steps, e.StepSeed = was.Steps, was.StepSeed
+	}
 }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
@@ -272,4 +273,125 @@ func (x executor) resumeForOperator(d *command.Decision, id onced.ID, row *Row) 
 	n := next.editNamed()
 	n.Since, n.DueAt, n.Errors, n.Crashes, n.PassedAt, n.Stopped, next.Extra.Asked = x.now, x.now, 0, 0, 0, "", Asked{}
 	return &next, OutcomeDone, x.decide(d, id, row, &next)
+}
+
+// nameRow says when a process last got the offer of an operation with a certain name. It tells a long queue from one that
+// nobody serves. The row expires after unclaimedTime.
+type nameRow struct {
+	offeredAt int64 // 0 if there is no row
+}
+
+// nameID returns the ID of the row for an operation's name. id is the ID of the operation.
+func nameID(id onced.ID, n *Named) onced.ID {
+	name := onced.ID{Tenant: n.Caller, Scope: id.Scope, Key: onced.Key(n.Name)}
+	return onced.ID{Tenant: allAccounts, Scope: "\x7fname", Key: onced.Key(stored.StepSeed(name, ""))}
+}
+
+// isServed reports whether processes take the operations of the name.
+func (n nameRow) isServed(now int64) bool { return n.offeredAt != 0 && now < n.offeredAt+unclaimedTime }
+
+func (n nameRow) encode() *Row {
+	return &Row{Phase: PhaseFree, LeaseUntil: n.offeredAt, Retention: unclaimedTime, Extra: &Extra{}}
+}
+
+// decodeName is the inverse of encode. r can be nil.
+func decodeName(r *Row) nameRow {
+	if r == nil {
+		return nameRow{}
+	}
+	return nameRow{offeredAt: r.LeaseUntil}
+}
+
+// This file implements spec §3.20, "Passing on". During a deployment, a function that cannot continue says nothing about the
+// function in another process.
+
+// passLevel is the feature level from which operations are passed on, and operators can supply the omitted result of a step.
+const passLevel = 11
+
+// Times in milliseconds.
+const (
+	passTime     = 30 * 60_000
+	maxPassPause = 30_000
+	// headStart is how long a due operation is left to the processes that poll. The process of a retry can be the one that has
+	// passed it on, and a client of 1.0.0 would then tell its caller to stop.
+	headStart = 5_000
+)
+
+// passOn plans the next offer. The pauses grow slowly, because it can take many offers to reach the right process.
+func (n *Named) passOn(now int64) {
+	if n.PassedAt == 0 {
+		n.PassedAt = now
+	}
+	n.DueAt = now + min(max((now-n.PassedAt)/20, lookupPause), maxPassPause)
+}
+
+// isPassedOn reports whether the last attempt of a named operation has ended because its process could not continue.
+func (r *Row) isPassedOn() bool { return r.named().PassedAt != 0 && r.ReportedUnknownAt != 0 }
+
+// This file implements spec §3.20 for the step that pays the order of a named operation.
+
+// defaultPayWithin is the default of onced.Payment.Within, in milliseconds.
+const defaultPayWithin = 3_600_000
+
+// checkPayingStep is checkOrder for such a step. Its operation holds the order, so its question needs no row, and has the token
+// of the operation's attempt.
+func (x reader) checkPayingStep(r *request) (*Row, Outcome, error) {
+	id, op := r.parent.id, r.parent.row
+	n := op.named()
+	if n == nil || !op.subject().HasOrder() || r.earlierMayHaveRun() {
+		return nil, OutcomeNoPayment, nil
+	}
+	if n.Payment != "" && n.Payment != r.Step.Name { // The lookup of the order could find that payment.
+		if first, err := x.find(op.stepID(id, n.Payment)); err != nil || first != nil && !first.Extra.declined() {
+			return nil, OutcomeNoPayment, err
+		}
+	}
+	switch answer := onced.OrderStatus(r.Pays.Status); {
+	case n.Canceled != 0:
+		return nil, n.Canceled, nil
+	case !n.Resumed && !op.LeaseExpired(x.now):
+		return nil, proceed, nil
+	case n.Replaced:
+		return nil, OutcomeCanceledForKey, nil
+	case x.now >= op.CreatedAt+r.Pays.WithinMs:
+		return nil, OutcomeCanceledByAge, nil
+	case r.Pays.Token != op.Token:
+		return resultWithQuestion(op.Token, op.Timeout), OutcomeAskOrder, nil
+	case answer == onced.OrderPaid:
+		return nil, OutcomeCanceledAsPaid, nil
+	case !isPayable(answer):
+		return nil, OutcomeOrderPending, nil
+	}
+	// An import or an observed request can have joined the order meanwhile.
+	others, err := x.members(orderGuardID(op.subject()), id)
+	switch {
+	case slices.ContainsFunc(others, func(m member) bool { return m.row.Settled() }):
+		return nil, OutcomeCanceledAsPaid, nil
+	case len(others) > 0:
+		return nil, OutcomeOrderPending, nil
+	}
+	return nil, proceed, err
+}
+
+// cancelReasons explains the outcomes that cancel a payment, in words for the caller's customers.
+var cancelReasons = map[Outcome]string{
+	OutcomeCanceledAsPaid: "The order was paid in another way.",
+	OutcomeCanceledForKey: "A newer request for this order has replaced this one.",
+	OutcomeCanceledByAge:  "The request could not be processed in time.",
+}
+
+// isCanceled reports whether the row is a named operation whose payment was canceled.
+func (r *Row) isCanceled() bool { return r.named() != nil && r.named().Canceled != 0 }
+
+// noteStep records the outcome of a step's reserve in its named operation.
+func (n *Named) noteStep(c *command.Reserve, outcome Outcome, isNew bool) {
+	if isNew {
+		n.Errors, n.Crashes, n.PassedAt = 0, 0, 0
+	}
+	if cancelReasons[outcome] != "" {
+		n.Canceled = outcome
+	}
+	if c.Pays != nil && (outcome != OutcomeAsk || n.Payment == "") { // During a gap, the question precedes checkPayingStep.
+		n.Payment = c.Step.Name
+	}
 }

@@ -2,8 +2,10 @@ package fsm
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
 )
 
 // This file leads the reserve of a payment through spec §3.19. orderquestion.go decides who may ask about the order, and
@@ -144,4 +146,313 @@ func (o Outcome) ofGuard() Outcome {
 		return OutcomeGuardRunning
 	}
 	return o
+}
+
+// orderRow is what the table keeps about an order apart from its records, which are the members of the order's guard. It exists
+// while someone asks about the order, and for one retention period after a refusal that an operator should know of. It is not
+// a record, so a caller that crashes during its lookup leaves nothing to settle.
+type orderRow struct {
+	id      onced.ID
+	encoded *Row // as it was read; nil if the order has no row
+
+	question orderQuestion  // the latest one
+	refused  refusedPayment // the latest one, or zero
+}
+
+// orderQuestion lets one caller look an order up.
+type orderQuestion struct {
+	key     onced.ID // of the reserve that got the question, like route and timeout
+	route   string
+	timeout int64
+
+	token   uint64 // zero once endQuestion has ended it, like owner and askedAt
+	owner   string
+	askedAt int64
+	endsAt  int64
+}
+
+// isOpen reports whether the question can be answered.
+func (q orderQuestion) isOpen(now int64) bool { return q.token != 0 && now < q.endsAt }
+
+// refusedPayment is an attempt that the answer about its order has kept from running.
+type refusedPayment struct {
+	key     onced.ID // An erasure needs the key and all its labels.
+	subject *onced.Subject
+
+	answer          onced.OrderStatus
+	firstAt, lastAt int64 // of the refusals with the same cause
+	retention       int64
+}
+
+// OrderScope is the scope of the rows of orders. No request can name it, because it is not printable.
+const OrderScope = "\x7forder"
+
+// OrderID returns the ID of the row for the order of a subject. Its key begins with the LabelPrefix of the order.
+func OrderID(s *onced.Subject) onced.ID { return orderID(orderGuardID(s)) }
+
+func orderID(guard onced.ID) onced.ID {
+	guard.Scope = OrderScope
+	return guard
+}
+
+// readOrder returns the row for the order that has this guard.
+func (x reader) readOrder(guard onced.ID) (o orderRow, err error) {
+	o.id = orderID(guard)
+	if o.encoded, err = x.Row(o.id); o.encoded != nil {
+		o.question = decodeQuestion(o.encoded)
+	}
+	if o.encoded.remembers(x.now) { // An expired refusal does not count, even if it has not been deleted yet.
+		o.refused = decodeRefused(o.encoded)
+	}
+	return o, err
+}
+
+// putOrder stores a changed result of readOrder, and returns its encoding. The fields of a Row have other meanings here than
+// their names say. They are chosen so that Row.Due is the time at which the order's row expires, and so that QuestionOf
+// can read the question.
+func (x executor) putOrder(o orderRow) *Row {
+	q := o.question
+	r := &Row{Phase: PhaseFree, Route: q.route, Timeout: q.timeout, Extra: &Extra{
+		Members: []onced.ID{q.key}, Asked: Asked{Token: q.token, Owner: q.owner, At: q.askedAt, Until: q.endsAt},
+	}}
+	if p := o.refused; p.answer != "" {
+		r.Request, r.Extra.Subject = p.key.Tenant+"\n"+p.key.Scope+"\n"+string(p.key.Key), p.subject
+		r.UnknownReason, r.ReportedUnknownAt, r.LeaseUntil, r.Retention = string(p.answer), p.firstAt, p.lastAt, p.retention
+	}
+	x.PutRow(o.id, o.encoded, r)
+	return r
+}
+
+func (x executor) deleteOrder(o orderRow) { x.PutRow(o.id, o.encoded, nil) }
+
+func decodeQuestion(r *Row) orderQuestion {
+	a := r.Extra.Asked
+	return orderQuestion{key: r.Extra.Members[0], route: r.Route, timeout: r.Timeout, token: a.Token, owner: a.Owner, askedAt: a.At, endsAt: a.Until}
+}
+
+func decodeRefused(r *Row) refusedPayment {
+	tenant, rest, _ := strings.Cut(r.Request, "\n")
+	scope, key, _ := strings.Cut(rest, "\n")
+	return refusedPayment{
+		key: onced.ID{Tenant: tenant, Scope: scope, Key: onced.Key(key)}, subject: r.subject(),
+		answer: onced.OrderStatus(r.UnknownReason), firstAt: r.ReportedUnknownAt, lastAt: r.LeaseUntil, retention: r.Retention,
+	}
+}
+
+// RefusedPayment returns the latest attempt that the row of an order has kept, if any. Its OrderStatus is the answer. CreatedAt
+// is the time of the first such answer, and CompletedAt that of the latest.
+func (r *Row) RefusedPayment() (_ onced.Record, ok bool) {
+	p := decodeRefused(r)
+	return onced.Record{
+		ID: p.key, Route: r.Route, Subject: p.subject, Retention: duration(p.retention),
+		OrderStatus: p.answer, CreatedAt: onced.Instant(p.firstAt), CompletedAt: onced.Instant(p.lastAt),
+	}, strings.Count(r.Request, "\n") >= 2
+}
+
+// This file decides who may ask about an order, and which answer counts (spec §3.19).
+
+// askAboutOrder gives the order to a reserve, unless another one has it. If an owner repeats its call, it keeps its question.
+func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
+	order, err := x.readOrder(r.payment.guard)
+	q := &order.question
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case !q.isOpen(x.now):
+		*q = orderQuestion{key: r.id, owner: r.Owner, askedAt: x.now}
+		if q.token, err = x.nextToken(); err != nil {
+			return nil, 0, err
+		}
+	case q.key != r.id: // The other key may have no record yet, so the row of the order stands in for it.
+		return x.refuseOrder(r, obstacle{member: member{row: order.encoded}, outcome: OutcomeGuardRunning})
+	case q.owner != r.Owner:
+		return nil, OutcomeLookingUp, nil
+	}
+	q.route, q.timeout, q.endsAt = r.Route, r.TimeoutMs, x.now+lookupTime(r.TimeoutMs)+answerTime
+	return x.putOrder(order), OutcomeAskOrder, nil
+}
+
+// takeAnswer returns the payment of a reserve. Only the answer to the open question about the order counts. It ends that
+// question, even if the reserve is then refused.
+func (x executor) takeAnswer(r *request) (*payment, error) {
+	s, answer := r.guards.subject, onced.OrderStatus(r.Pays.Status)
+	p := &payment{guard: r.guards.orderOf(s), proof: s.Pays.Proof, quietAt: x.Meta().lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, 0)}
+	if route := x.Meta().Routes.find(r.RouteDigest); route != nil {
+		p.quietAt = max(p.quietAt, int64(route.Gap.QuietAt))
+	}
+	if r.ObserveGuards { // It needs no question. Without an answer, only the records count.
+		p.answer, p.askedAt = cmp.Or(answer, onced.OrderUnpaid), x.now
+		return p, nil
+	}
+	order, err := x.readOrder(p.guard)
+	if q := order.question; q.isOpen(x.now) && q.token == r.Pays.Token && q.key == r.id {
+		p.answer, p.askedAt = answer, q.askedAt
+		x.endQuestion(order)
+	}
+	return p, err
+}
+
+func (x executor) endQuestion(order orderRow) {
+	q := &order.question
+	q.token, q.owner, q.askedAt, q.endsAt = 0, "", 0, x.now
+	x.putOrder(order)
+}
+
+// outdateQuestion ends the question about the order of a record before row replaces old. Either can be nil. A late holder
+// can have charged after the lookup has read the order.
+func (x executor) outdateQuestion(old, row *Row, known guardSet) error {
+	s := cmp.Or(row.Labeled(), old.Labeled())
+	if !s.HasOrder() || row == nil && old.StateAt(x.now) == onced.StateAbsent || row != nil && row.Phase == PhaseTombstone {
+		return nil // An expiration never changes the outcome of another command.
+	}
+	order, err := x.readOrder(known.orderOf(s))
+	if order.question.isOpen(x.now) {
+		x.endQuestion(order)
+	}
+	return err
+}
+
+// keepOrDeleteOrder updates the row of an order after an answer. Operators must learn of an order that stays pending, or whose
+// lookup contradicts a stored success, so the row keeps these refusals. After any other outcome, it is deleted.
+func (x executor) keepOrDeleteOrder(r *request, outcome Outcome) error {
+	p := r.payment
+	if p.answer == onced.OrderDenied { // This answer is about the caller, not about the order.
+		return nil
+	}
+	order, err := x.readOrder(p.guard)
+	if err != nil {
+		return err
+	}
+	if outcome != OutcomeOrderPending && outcome != OutcomeOrderDisagrees {
+		x.deleteOrder(order)
+		return nil
+	}
+	was := order.refused
+	order.refused = refusedPayment{key: r.id, subject: r.guards.subject, answer: p.answer, firstAt: x.now, lastAt: x.now, retention: r.RetentionMs}
+	if was.answer != "" && isPayable(was.answer) == isPayable(p.answer) { // A wait and a disagreement are separate incidents.
+		order.refused.firstAt = was.firstAt
+	}
+	x.putOrder(order)
+	return nil
+}
+
+// This file implements the table in spec §3.19: what the answer about an order means for its records, and for a new attempt.
+
+// verdict is what follows from an answer. Its outcome is proceed if the attempt may run.
+type verdict struct {
+	obstacle
+	changed []member // the records that the answer completes, frees, or stops counting
+}
+
+// judgeOrder compares the answer with the records of the order, except for one.
+func (x reader) judgeOrder(p *payment, except onced.ID) (v verdict, _ error) {
+	members, err := x.members(p.guard, except)
+	v.outcome = p.judgeAnswer()
+	for _, m := range members {
+		switch refusal := m.refusal(x.now, true); {
+		case refusal == proceed:
+		case refusal == OutcomeGuardRunning: // It can still pay, so the answer proves nothing.
+			return verdict{obstacle: obstacle{member: m, outcome: refusal}}, nil
+		case p.answer == onced.OrderPaid && m.row.followsOrder():
+			v.changed = append(v.changed, m)
+		case p.judgeAnswer() != proceed: // The answer refuses the attempt by itself, and the record stays.
+		case p.disproves(x.Meta().InGap(m.row)):
+			v.changed = append(v.changed, m)
+		case refusal == OutcomeGuardDone: // A stored success is left.
+			v.member, v.outcome = m, OutcomeOrderDisagrees
+		case v.outcome == proceed: // An unknown record is left.
+			v.member, v.outcome = m, OutcomeGuardUnknown
+		}
+	}
+	return v, err
+}
+
+// judgeAnswer returns the refusal that follows from the answer alone, or proceed. A missing answer counts as pending.
+func (p *payment) judgeAnswer() Outcome {
+	switch {
+	case p.answer == onced.OrderPaid:
+		return OutcomeOrderPaid
+	case !isPayable(p.answer):
+		return OutcomeOrderPending
+	case p.askedAt < p.quietAt:
+		return OutcomeOrderGap
+	}
+	return proceed
+}
+
+// isPayable reports whether an answer says that the order still has to be paid.
+func isPayable(answer onced.OrderStatus) bool {
+	return answer == onced.OrderUnpaid || answer == onced.OrderFailed
+}
+
+// followsOrder reports whether the row is open, and an answer about its order can settle it. An import need not say whether
+// an operation has steps.
+func (r *Row) followsOrder() bool {
+	return r.IsOpen() && r.subject().HasOrder() && !r.Extra.Resumable && !r.Imported && !r.IsErased()
+}
+
+// hasProof reports whether the lookup can see every payment of the row. If only the reserve declares that, the operation of the
+// row may not have recorded its intent.
+func (p *payment) hasProof(r *Row) bool { return p.proof && r.subject().Pays.Proof }
+
+// disproves reports whether the answer unpaid or failed shows that no payment of the row stands, or ever will.
+func (p *payment) disproves(r *Row) bool {
+	if r.Settled() { // If the answer "paid" has completed the row, its attempt may still run until LeaseUntil.
+		return p.hasProof(r) && p.answer == onced.OrderFailed && (!r.Extra.Standing.OrderPaid || p.askedAt >= r.LeaseUntil)
+	}
+	return p.hasProof(r) && r.followsOrder() && p.askedAt >= max(r.mayRunUntil(), r.GapQuietAt)
+}
+
+// paidResponse stands for the response of a record that the answer paid has completed. No reserve returns it.
+var paidResponse = &command.Response{
+	Status: 409, BodyOmitted: true, Headers: []*command.Header{{Name: []byte(onced.OutcomeHeader), Value: []byte(onced.OutcomeExecuted)}},
+}
+
+// applyAnswer changes the records of verdict.changed.
+func (x executor) applyAnswer(answer onced.OrderStatus, changed []member) error {
+	for _, m := range changed {
+		row, err := x.Row(m.id) // The change of another member can have replaced it.
+		if err != nil {
+			return err
+		}
+		next := new(*row)
+		switch {
+		case answer == onced.OrderPaid:
+			next = row.settle(paidResponse, x.now)
+			next.Extra.Standing.OrderPaid, next.LeaseUntil = true, row.mayRunUntil() // If someone else has paid, it can still charge.
+			x.noteCompletion(m.id, row, next, onced.ByLookup)
+		case row.Extra.Standing.OrderPaid: // It keeps that status, because it has no response to replay.
+			next.edit().Standing.Declined = true
+		case row.Settled():
+			next.edit().Standing.OrderFailed = true
+		default:
+			next = x.freedByAnswer(m.id, row)
+		}
+		if err := x.put(m.id, row, next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitsResponse reports whether the answer paid has completed a row whose holder may only have been slow.
+func (r *Row) awaitsResponse(now int64) bool {
+	return r.extra().Standing.OrderPaid && r.isCounted() && r.StateAt(now) == onced.StateCompleted
+}
+
+// storeLateResponse gives such a row its real response. No node has replayed the other one.
+func (x executor) storeLateResponse(id onced.ID, row *Row, response *command.Response) (*Row, Outcome, error) {
+	next := row.settle(response, x.now)
+	return next, OutcomeDone, x.put(id, row, next)
+}
+
+// orderStatus returns onced.Record.OrderStatus.
+func (r *Row) orderStatus() onced.OrderStatus {
+	switch s := r.extra().Standing; {
+	case s.OrderFailed:
+		return onced.OrderFailed
+	case s.OrderPaid:
+		return onced.OrderPaid
+	}
+	return ""
 }

@@ -1,9 +1,12 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
+	"regexp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).
@@ -282,4 +286,149 @@ func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (on
 		}
 	}
 	return onced.ReserveResult{}, protect.ErrRouteRefused
+}
+
+// This file has the parts of the claims that only routes with guards need (spec §3.11).
+
+// purposeOf returns why the gateway claims a route that it runs with. The caller has the turn.
+func (c *claims) purposeOf(r claimedRoute) routelist.ClaimPurpose {
+	if !c.admitted[r.digest] {
+		return routelist.ClaimStart
+	}
+	return routelist.ClaimUse
+}
+
+// admit notes that the cluster has allowed the claims. The caller has the turn.
+func (c *claims) admit(all ...routelist.RouteClaim) {
+	if c.admitted == nil {
+		c.admitted = map[string]bool{}
+	}
+	for _, claim := range all {
+		c.admitted[claim.Digest()] = true
+	}
+}
+
+// untilJudged returns r with a digest that no route has, until the cluster has judged the routes. The state machine grants the
+// reserves of settings without a guard while other gateways still use them, and cannot see that this one has only just
+// started. Replays still work, even without a majority.
+func (c *claims) untilJudged(r onced.ReserveRequest) onced.ReserveRequest {
+	if r.RouteDigest != "" && !c.judged.Load() {
+		r.RouteDigest = "unclaimed"
+	}
+	return r
+}
+
+// keepsGuardsElsewhere reports whether another route of cfg than r succeeds the guarded route s.
+func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *routelist.Route) bool {
+	return s.IsGuarded() && r.Name != s.Name && slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool {
+		return o.digest != r.digest && (o.Name == s.Name || !o.DropsGuard(s) || !r.policy.Overlaps(s.Match) && o.paysLike(s))
+	})
+}
+
+// movesGuard reports whether r, which is new, may be the guarded route s at another path. That changes the default name of
+// its guard.
+func (cfg *activeConfig) movesGuard(r claimedRoute, s *routelist.Route) bool {
+	if r.paysLike(s) && len(r.Changes(s)) > 0 { // The orders do not depend on the path. With equal settings, r inherits the keys.
+		return false
+	}
+	return r.IsGuarded() && s.IsGuarded() && !slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool { return o.policy.Overlaps(s.Match) })
+}
+
+var pathSegment = regexp.MustCompile(`path segment \d+`)
+
+// paysLike reports whether s has pays, and r has all its guards, wherever their values are in the path.
+func (r claimedRoute) paysLike(s *routelist.Route) bool {
+	return s.Setting(routelist.SettingPays) != "" && !slices.ContainsFunc(s.Settings, func(old routelist.RouteSetting) bool {
+		return routelist.IsGuardSetting(old.Name) && pathSegment.ReplaceAllString(old.Value, "") != pathSegment.ReplaceAllString(r.Setting(old.Name), "")
+	})
+}
+
+// refusedRoutes are the routes for which the cluster has refused a reload.
+type refusedRoutes struct {
+	settings *routes.Settings
+	matches  []string
+}
+
+// wouldGuard reports whether one of the routes has a guard for a request. If that route has moved, the old settings do not
+// protect the request at all, so it must not pass. refused can be nil.
+func (refused *refusedRoutes) wouldGuard(r *http.Request) bool {
+	if refused == nil {
+		return false
+	}
+	m, _ := refused.settings.Match(r) // An ambiguous request still has the route of its plain reading.
+	return m.Policy.IsGuarded() && m.Policy.Enforces() && slices.Contains(refused.matches, m.Policy.Match)
+}
+
+// losesGuardTo reports whether r takes over the requests of a guarded route of old that cfg lacks.
+func (cfg *activeConfig) losesGuardTo(r claimedRoute, old *activeConfig) bool {
+	return slices.ContainsFunc(old.claimed, func(was claimedRoute) bool {
+		return r.DropsGuard(&was.Route) && !cfg.used[was.digest] && r.policy.Overlaps(was.Match) && !cfg.keepsGuardsElsewhere(r, &was.Route)
+	})
+}
+
+// chooseSecret switches to the secret that the live keys were written with, if that is another reading of the same file, or
+// none in place of the cluster's. The caller has the turn.
+func (g *Gateway) chooseSecret(ctx context.Context, l *routelist.RouteList) error {
+	cfg := g.config.Load()
+	if len(cfg.secret) == 0 {
+		return nil
+	}
+	none, err := g.keysHaveNoSecret(ctx, cfg, l)
+	if err != nil {
+		return err
+	}
+	var secret []byte
+	if !none {
+		if secret, err = g.claims.reading.Find(ctx, cfg.Settings, g.serviceOf(cfg), l); err != nil || bytes.Equal(secret, cfg.secret) {
+			return err
+		}
+	}
+	next, err := g.compile(cfg.source, secret)
+	if err != nil {
+		return err
+	}
+	if none {
+		g.Logger.Warn("gateway: not using the cluster's secret, because the live keys were written without one; " +
+			"to add a secret, set gateway_secret_file, and run onced routes accept")
+	}
+	g.activate(next)
+	return nil
+}
+
+// keysHaveNoSecret reports whether the live keys were written without the cluster's secret. That happens when a single node
+// grows into a cluster.
+func (g *Gateway) keysHaveNoSecret(ctx context.Context, cfg *activeConfig, l *routelist.RouteList) (bool, error) {
+	if !g.SecretIsDefault {
+		return false, nil
+	}
+	var rivals []*routelist.RouteState
+	for _, r := range cfg.claimed {
+		if s := l.Find(r.digest); s != nil && s.Status == routelist.RouteActive && s.LiveUntil > l.Now {
+			return false, nil
+		}
+		rivals = append(rivals, l.Rivals(g.claimOf(r, routelist.ClaimUse, cfg, cfg, l))...)
+	}
+	if len(rivals) > 0 || g.claims.secretRead {
+		return slices.ContainsFunc(rivals, func(s *routelist.RouteState) bool { return s.Setting(routelist.SettingSecret) == routelist.NoSecret }), nil
+	}
+	// Gateways of earlier releases claimed nothing.
+	page, err := g.Internal.List(ctx, onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit})
+	none := cfg.WroteAny(page.Records, nil)
+	g.claims.secretRead = err == nil && !none
+	return none, err
+}
+
+// sealingSecret returns the secret for the references to large responses.
+func (g *Gateway) sealingSecret(cfg *activeConfig) []byte {
+	if len(cfg.secret) == 0 {
+		return g.Secret
+	}
+	return cfg.secret
+}
+
+// KeepsSecret reports whether the gateway would still find its records if it started with this content of its secret's file.
+func (g *Gateway) KeepsSecret(secret, verbatim []byte) bool {
+	inUse := g.sealingSecret(g.config.Load())
+	readings := usertext.Secret{Value: secret, Verbatim: verbatim}.Readings()
+	return slices.ContainsFunc(readings, func(reading []byte) bool { return bytes.Equal(reading, inUse) })
 }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -531,5 +535,203 @@ func TestProbeWithShorterTimeout(t *testing.T) {
 		l.setCharge(created)
 		two.send(charge("k", "x")).expect(t, 201, "")
 		l.expect(2, 2)
+	})
+}
+
+// expectSettled checks the outcome of each attempt, and who has settled it.
+func expectSettled(t *testing.T, attempts []onced.Attempt, want ...string) {
+	t.Helper()
+	var got []string
+	for _, a := range attempts {
+		got = append(got, a.Outcome+" by "+a.SettledBy)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the attempts are %q, want %q", got, want)
+	}
+}
+
+func TestAttemptsAfterLookupOfDuplicate(t *testing.T) {
+	for lookUp, want := range map[string][]string{
+		chargeFound:    {"executed by lookup"},
+		chargeNotFound: {"not_executed by lookup", "executed by holder"},
+	} {
+		l := startPaymentService(t)
+		l.setCharge(failed)
+		l.setLookUp(lookUp)
+		route := probing
+		route.ProbeAfter = "1m"
+		gw := startGateway(t, l.fakeUpstream, Deps{}, route)
+		gw.send(charge("k", "x")).expect(t, 500, "")
+		l.setCharge(created)
+		gw.keeper.clockAhead.Store(61_000)
+		gw.send(charge("k", "x")).expect(t, 201, "")
+		expectSettled(t, gw.record("k").Attempts, want...)
+	}
+}
+
+func TestAttemptsAfterLookupInBackground(t *testing.T) {
+	for want, c := range map[string]struct {
+		lookUp http.HandlerFunc
+		state  onced.State
+	}{"executed by lookup": {found, onced.StateCompleted}, "not_executed by lookup": {notExecuted, onced.StateAbsent}} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			a := &adviceTest{fail: breaks, lookUp: c.lookUp}
+			defer a.start(t, policy("probe"))()
+			a.send()
+			a.settles(t, c.state)
+			next := onced.ReserveRequest{ID: onced.ID{Tenant: "default", Key: "k"}}
+			_, _ = a.gateways[1].Keeper.Reserve(t.Context(), next) // An unused key has no record.
+			expectSettled(t, a.recordOf(t).Attempts[:1], want)
+		})
+	}
+}
+
+func TestAttemptsAfterLookupInGap(t *testing.T) {
+	runGapTest(t, true, func(s *gapTest) {
+		s.expect("a", "201", 1)
+		s.restore()
+		s.expect("a", "200", 1)
+		expectSettled(s.T, s.expectRecord("a", onced.StateCompleted).Attempts, "executed by lookup")
+	})
+}
+
+func (gw *testGateway) importKey(t *testing.T, state onced.State, response *onced.Response) {
+	t.Helper()
+	item := admin.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: state, Response: response, Request: "POST /charge"}
+	if _, err := gw.keeper.Import(t.Context(), admin.ImportRequest{Items: []admin.Item{item}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestLookupOfImportedKey verifies that a lookup can complete an imported record, but cannot run its operation again.
+func TestLookupOfImportedKey(t *testing.T) {
+	l := startPaymentService(t)
+	gw := startGateway(t, l.fakeUpstream, Deps{}, probing)
+	gw.importKey(t, onced.StateUnknown, nil)
+	gw.keeper.clockAhead.Store(time.Hour.Milliseconds())
+	l.setLookUp(chargeNotFound)
+	gw.send(charge("old", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
+	l.setLookUp(chargeFound)
+	gw.send(charge("old", "x")).expect(t, 201, "").replayed(t, "true")
+	l.expect(0, 2)
+}
+
+// TestImportedKeyOnBusyRoute verifies that the first retry is not a conflict, which would advise a new key.
+func TestImportedKeyOnBusyRoute(t *testing.T) {
+	u := startBlockingUpstream(t, "slow")
+	gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1"})
+	gw.importKey(t, onced.StateCompleted, &onced.Response{Status: 201})
+	slow := gw.dial(charge("slow", "x"))
+	<-u.started
+	gw.send(charge("old", "x")).expect(t, 503, onced.CodeUnavailable)
+	u.responses["slow"] <- created
+	gw.read(slow).expect(t, 201, "")
+	gw.send(charge("old", "x")).expect(t, 201, "").replayed(t, "true")
+}
+
+func TestImportedKeyOnAnotherRoute(t *testing.T) {
+	u := startBlockingUpstream(t)
+	gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge"}, Route{Match: "POST /refund"})
+	gw.importKey(t, onced.StateCompleted, &onced.Response{Status: 201})
+	gw.send(strings.Replace(charge("old", "x"), "/charge", "/refund", 1)).expect(t, 409, onced.CodeConflict)
+	gw.send(charge("old", "x")).expect(t, 201, "").replayed(t, "true")
+}
+
+func TestRejectionsAreLookedUp(t *testing.T) {
+	webhook := func(r *Route) { r.Contract = "webhook" }
+	for _, c := range []struct {
+		name          string
+		change        func(*Route)
+		headers       []string
+		first, retry  int
+		runs, lookups int
+	}{
+		{"429 after an effect", nil, []string{"Status", "429"}, 200, 200, 1, 1},
+		{"401 after an effect", nil, []string{"Status", "401"}, 200, 200, 1, 1},
+		{"429 without an effect", nil, []string{"Status", "429", "Charges", "no"}, 429, 201, 2, 1},
+		{"401 without an effect", nil, []string{"Status", "401", "Charges", "no"}, 401, 201, 2, 1},
+		{"an expired login", nil, []string{"Status", "401", "Charges", "no", "Lookup-Status", "401"}, 401, 201, 2, 1},
+		{"a failed lookup after an effect", nil, []string{"Status", "401", "Lookup-Status", "500"}, 504, 200, 1, 2},
+		{"a throttled lookup after an effect", nil, []string{"Status", "429", "Lookup-Status", "429"}, 429, 200, 1, 2},
+		{"a throttled lookup without an effect", nil, []string{"Status", "429", "Charges", "no", "Lookup-Status", "429"}, 429, 201, 2, 2},
+		{"a response that is streamed", nil, []string{"Status", "429", "Size", "2000000"}, 429, 200, 1, 1},
+		{"the service's report", nil, []string{"Status", "429", "Outcome", "not-executed"}, 429, 201, 2, 0},
+		{"another rejection", nil, []string{"Status", "421"}, 421, 201, 2, 0},
+		{"no lookup", func(r *Route) { *r = plainRoute }, []string{"Status", "429"}, 429, 201, 2, 0},
+		{"a forged delivery", webhook, []string{"Status", "401", "Charges", "no", "Lookup-Status", "500"}, 401, 201, 2, 0},
+		{"a throttled delivery after an effect", webhook, []string{"Status", "429"}, 200, 200, 1, 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			route := with(plainRoute, addLookup)
+			if c.change != nil {
+				c.change(&route)
+			}
+			runTill(t, Config{Routes: []Route{route}}, func(s *till) {
+				s.pay("k", c.headers...).want(c.first)
+				time.Sleep(time.Second) // less than lookup_after
+				s.pay("k").want(c.retry)
+				s.want(c.runs, c.lookups)
+			})
+		})
+	}
+}
+
+func TestLongRateLimit(t *testing.T) {
+	runTill(t, Config{Routes: []Route{with(plainRoute, addLookup)}}, func(s *till) {
+		throttled := []string{"Status", "429", "Charges", "no", "Lookup-Status", "429"}
+		for i := range 30 {
+			if r := s.pay(fmt.Sprint(i), throttled...).want(429); r.took > 0 {
+				t.Fatalf("the breaker has delayed request %d", i)
+			}
+		}
+		time.Sleep(time.Hour)
+		s.pay("0", throttled...).want(409, "outcome_unknown", `"retry":"same_key"`)
+		s.pay("0").want(201)
+	})
+}
+
+func TestRejectionOfAnotherAccountsKey(t *testing.T) {
+	for name, lookupStatus := range map[string]string{"at once": "", "after a throttled lookup": "429"} {
+		t.Run(name, func(t *testing.T) {
+			runTill(t, Config{Routes: []Route{with(plainRoute, addLookup)}}, func(s *till) {
+				s.pay("k").want(201)
+				s.pay("k", "X-Account", "bob", "Status", "429", "Lookup-Status", lookupStatus) // The lookup ignores this header.
+				s.pay("k", "X-Account", "bob").want(409, "outcome_unknown", `"retry":"stop"`)
+				s.config.Routes[0].ProbeByAccount = true
+				s.restart()
+				s.pay("k", "X-Account", "bob").want(200)
+			})
+		})
+	}
+}
+
+// TestLookupsLeaveRoomInRateLimit has a limiter that also counts the lookups, and clients that all return when its window begins.
+func TestLookupsLeaveRoomInRateLimit(t *testing.T) {
+	const keys, limit, window = 12, 4, 3 * time.Second
+	runTill(t, Config{Routes: []Route{with(plainRoute, addLookup)}}, func(s *till) {
+		s.stop() // The new gateway also has lookups in the background.
+		used := map[int64]int{}
+		s.admits = func() bool {
+			n := time.Now().UnixNano() / int64(window)
+			used[n]++
+			return used[n] <= limit
+		}
+		var err error
+		if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.Dial, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		var clients sync.WaitGroup
+		for i := range keys {
+			clients.Go(func() {
+				for s.pay(fmt.Sprint(i)).Code >= 400 && time.Since(start) < time.Hour {
+					time.Sleep(window - time.Duration(time.Now().UnixNano())%window)
+				}
+			})
+		}
+		clients.Wait()
+		if took := time.Since(start); took > 2*keys/limit*window+2*window || s.runs != keys {
+			t.Errorf("%d operations took %s, want %d at two requests each", s.runs, took, keys)
+		}
 	})
 }

@@ -6,8 +6,11 @@ import (
 	"compress/zlib"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -15,6 +18,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/stored"
 )
 
 // TestReplayDecodesBody verifies that a replay is decoded for a client that does not accept the stored
@@ -388,4 +393,223 @@ func TestStoreNothing(t *testing.T) {
 	}
 	gw.send(charge("k", "x")).expect(t, 409, onced.CodeResponseNotKept)
 	gw.expectRuns(1)
+}
+
+// TestErasedWebhook verifies that a repeated delivery of an erased event gets 200 and does not run.
+func TestErasedWebhook(t *testing.T) {
+	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, webhookRoute("retry"))
+	gw.send(charge("k", "x")).expect(t, 201, "")
+	if err := gw.keeper.EraseAll(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if again := gw.send(charge("k", "x")).expect(t, 200, ""); len(again.body) > 0 {
+		t.Errorf("the second delivery got\n%v", again)
+	}
+	gw.expectRuns(1)
+}
+
+// TestErasedRecordOfAnotherIssuer covers the comparisons that the gateway makes itself, because the record is in another tenant.
+func TestErasedRecordOfAnotherIssuer(t *testing.T) {
+	p := newProvider(t)
+	start := func(issuers ...string) *testGateway {
+		c := p.config(issuers...)
+		c.Routes = []Route{payOnce}
+		return startGatewayWith(t, p.up, c, Deps{Keeper: p.keeper})
+	}
+	start(customDomain).send(post("/orders/7/pay", "a", "x", p.token(customDomain, "alice"))).expect(t, 201, "")
+	if err := p.keeper.EraseAll(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	gw, token := start(domain, customDomain), p.token(domain, "alice")
+	gw.send(post("/orders/7/pay", "b", "x", token)).expect(t, 409, onced.CodeGuardDone)
+	gw.send(post("/orders/7/pay", "a", "x", token)).expect(t, 409, onced.CodeResponseNotKept)
+	gw.send(post("/orders/7/pay", "a", "y", token)).expect(t, 409, onced.CodeConflict)
+	gw.expectRuns(1)
+}
+
+const plantedCard = "4242424242424242"
+
+// withCard returns a response that has plantedCard in a header and in its body.
+func withCard(status, headers string, copies int) string {
+	body := strings.Repeat(plantedCard, copies)
+	return fmt.Sprintf("HTTP/1.1 %s\r\n%sX-Card: %s\r\nContent-Length: %d\r\n\r\n%s", status, headers, plantedCard, len(body), body)
+}
+
+// expectNoCard fails the test if plantedCard is in any record, including the internal ones.
+func (gw *testGateway) expectNoCard() {
+	gw.t.Helper()
+	scope := stored.InternalScope
+	for _, list := range []onced.ListRequest{{Tenant: "acme"}, {Tenant: "acme", Scope: &scope}} {
+		page, err := gw.keeper.List(gw.t.Context(), list)
+		if err != nil {
+			gw.t.Fatal(err)
+		}
+		for _, listed := range page.Records {
+			rec, _ := gw.keeper.Get(gw.t.Context(), onced.GetRequest{ID: listed.ID})
+			if r := rec.Response; r != nil && (strings.Contains(fmt.Sprint(r.Headers), plantedCard) || len(r.Body) > 0 || r.Reference != "") {
+				gw.t.Errorf("the record %s has content: %.200v", rec.Key, *r)
+			}
+		}
+	}
+}
+
+func TestOmitResponse(t *testing.T) {
+	events := "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nX-Card: " + plantedCard + "\r\nTransfer-Encoding: chunked\r\n\r\n10\r\n" + plantedCard + "\r\n0\r\n\r\n"
+	for _, c := range []struct {
+		name, response string
+		route          Route
+		headers        []string
+		status, copies int
+	}{
+		{name: "small", response: withCard("201 Created", "Location: /cards/"+plantedCard+"\r\n", 1), status: 201, copies: 1},
+		{name: "error", response: withCard("402 Payment Required", "", 1), status: 402, copies: 1},
+		{name: "large", response: withCard("201 Created", "", 1000), status: 201, copies: 1000},
+		{name: "events", response: events, status: 200, copies: 1},
+		{name: "async", response: withCard("201 Created", "", 1), headers: []string{"Prefer: respond-async"}, status: 201, copies: 1},
+		{name: "redirect as the result", response: withCard("307 Moved", "Location: /"+plantedCard+"\r\n", 1), route: Route{Store: []string{"307"}}, status: 307, copies: 1},
+		{name: "observed", response: withCard("201 Created", "", 1), route: Route{Mode: "observe"}, status: 201, copies: 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			c.route.Match, c.route.MaxResponse, c.route.OmitResponse = "POST /charge", "1KiB", true
+			config := Config{Tenant: "header:X-Account", Blobs: &routes.Blobs{Dir: dir}, Routes: []Route{c.route}}
+			gw := startGatewayWith(t, startUpstream(t, respondWith(c.response)), config, Deps{})
+			first := gw.send(charge("k", "x", c.headers...)).expect(t, c.status, "")
+			if first.body != strings.Repeat(plantedCard, c.copies) || first.header.Get("X-Card") != plantedCard {
+				t.Errorf("the first caller got %.300v", first)
+			}
+			if c.route.Mode == "observe" {
+				if err := gw.g.Drain(t.Context()); err != nil { // waits for the record
+					t.Fatal(err)
+				}
+				config.Routes[0].Mode = ""
+				gw = startGatewayWith(t, gw.upstream, config, Deps{Keeper: gw.keeper})
+			}
+			again := gw.send(charge("k", "x", c.headers...)).expect(t, 409, onced.CodeResponseNotKept)
+			if !strings.Contains(again.body, fmt.Sprintf(`"original_status":%d`, c.status)) || !strings.Contains(again.body, `"retry":"stop"`) {
+				t.Errorf("the retry got %v", again)
+			}
+			if blobs := blobFiles(t, dir); len(blobs) > 0 || strings.Contains(gw.upstream.request(1), "respond-async") {
+				t.Errorf("the blobs are %v, and the service got\n%s", blobs, gw.upstream.request(1))
+			}
+			gw.expectRuns(1)
+			gw.expectNoCard()
+		})
+	}
+}
+
+func TestOmitResponseOfLookup(t *testing.T) {
+	up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
+		if r.Method == http.MethodGet && r.URL.Query().Get("key") == "k" {
+			io.WriteString(c, withCard("200 OK", "Onced-Original-Status: 201\r\n", 1))
+		} else if r.Method == http.MethodGet {
+			io.WriteString(c, withCard("404 Not Found", "Onced-Outcome: not-executed\r\n", 0))
+		}
+		return false
+	})
+	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", OmitResponse: true, OnUnknown: "probe", Probe: "GET /charges?key={key}"})
+	gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown)
+	gw.send(charge("k", "x")).expect(t, 409, onced.CodeResponseNotKept)
+	if rec := gw.record("k"); rec.Response.Status != 201 {
+		t.Errorf("the stored response is %+v", rec.Response)
+	}
+	gw.expectNoCard()
+}
+
+// TestOmitResponseOfRedirect verifies that a retry is never told that an operation is done which was only redirected.
+func TestOmitResponseOfRedirect(t *testing.T) {
+	for _, scope := range []string{"account", "route"} {
+		up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
+			if r.URL.Path == "/old" {
+				io.WriteString(c, withCard("307 Moved", "Location: /new\r\n", 1))
+			} else {
+				io.WriteString(c, withCard("201 Created", "", 1))
+			}
+			return false
+		})
+		gw := startGateway(t, up, Deps{}, Route{Match: "POST /{path}", OmitResponse: true, Scope: scope})
+		gw.send(post("/old", "k", "x")).expect(t, 307, "")
+		gw.send(post("/new", "k", "x")).expect(t, 201, "")
+		if r := gw.send(post("/old", "k", "x")).expect(t, 307, ""); r.header.Get("Location") != "/new" {
+			t.Errorf("scope %s: the retry got %v", scope, r)
+		}
+		gw.send(post("/new", "k", "x")).expect(t, 409, onced.CodeResponseNotKept)
+		gw.expectRuns(2)
+		gw.expectNoCard()
+	}
+}
+
+func TestOmitResponseWithGuard(t *testing.T) {
+	responses := []string{withCard("402 Payment Required", "", 1), withCard("200 OK", "Onced-Outcome: declined\r\n", 1), withCard("409 Conflict", "Onced-Outcome: executed\r\n", 1)}
+	up := startUpstream(t, func(n int, _ *http.Request, c net.Conn) bool {
+		io.WriteString(c, responses[min(n, len(responses))-1])
+		return false
+	})
+	gw := startGateway(t, up, Deps{}, Route{
+		Match: "POST /orders/{order}/pay", OmitResponse: true, Labels: map[string]string{"order": "path:order"}, OncePer: &Guard{Label: "order"},
+	})
+	for i, status := range []int{402, 200, 409} {
+		gw.send(post("/orders/7/pay", fmt.Sprint("k", i), "x")).expect(t, status, "")
+	}
+	gw.send(post("/orders/7/pay", "last", "x")).expect(t, 409, onced.CodeGuardDone)
+	gw.expectRuns(3)
+	gw.expectNoCard()
+}
+
+func TestOmitResponseOptions(t *testing.T) {
+	for want, r := range map[string]Route{
+		"keep_headers: the option has no effect with omit_response": {KeepHeaders: []string{"Date"}},
+		"omit_response: contract realtime always replays":           {Contract: "realtime"},
+		"omit_response: the option has no effect with key: off":     {Key: "off"},
+	} {
+		r.Match, r.OmitResponse = "POST /charge", true
+		if err := (Config{Upstream: "http://127.0.0.1:1", Tenant: "single", Routes: []Route{r}}).Validate(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestBlobEncryption(t *testing.T) {
+	const card = "4242424242424242"
+	body, dir, log := strings.Repeat(card, 10_000), t.TempDir(), newLogBuffer()
+	c := Config{Tenant: "header:X-Account", Blobs: &routes.Blobs{Dir: dir}, Routes: []Route{{Match: "POST /charge", MaxResponse: "1KiB"}}}
+	d := Deps{Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
+	gw := startGatewayWith(t, startUpstream(t, respondWith(largeResponse("length", body))), c, d)
+	keys := []string{"first", "second"}
+	blobKeys := map[string]string{} // by the path of the blob
+	for _, key := range keys {
+		gw.send(charge(key, "x")).expect(t, 201, "")
+		stored := gw.record(key).Response
+		fields := strings.Split(stored.Reference, ":")
+		path := filepath.Join(dir, fields[2])
+		content, err := os.ReadFile(path)
+		if err != nil || strings.Contains(string(content), card) {
+			t.Fatalf("%s: the blob %s is not encrypted (error: %v)", key, stored.Reference, err)
+		}
+		for _, other := range blobKeys {
+			if other == fields[5] {
+				t.Errorf("two blobs have the key %s", other)
+			}
+		}
+		blobKeys[path] = fields[5]
+		if stored.PrintableReference() != "onced-blob:2:"+fields[2] {
+			t.Errorf("operators see %s", stored.PrintableReference())
+		}
+		if r := gw.send(charge(key, "x")).expect(t, 201, "").replayed(t, "true"); r.body != body {
+			t.Errorf("%s: the replay has %d bytes", key, len(r.body))
+		}
+	}
+	for path := range blobKeys {
+		if err := os.Truncate(path, 100); err != nil {
+			t.Fatal(err)
+		}
+	}
+	gw.send(charge("first", "x")).expect(t, 409, onced.CodeResponseNotKept)
+	log.await("cannot be replayed")
+	for _, key := range blobKeys {
+		if strings.Contains(log.String(), key) {
+			t.Errorf("the log contains a key:\n%s", log)
+		}
+	}
+	gw.expectRuns(len(keys))
 }

@@ -1,15 +1,22 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
+	"io"
+	"log/slog"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
+	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -367,4 +374,237 @@ func TestLookupBetweenSearches(t *testing.T) {
 			t.Errorf("the outcome was settled after %s, want 30s", took)
 		}
 	})
+}
+
+// respondToLookups lets respond handle the lookups for which it returns true, and the ledger all other requests.
+func (s *gapTest) respondToLookups(respond func(w http.ResponseWriter, key string) bool) {
+	s.intercept.Store(new(func(w http.ResponseWriter, r *http.Request) bool {
+		key := r.URL.Query().Get("key")
+		if r.Method == http.MethodGet && (r.Header.Get(onced.KeyHeader) != key || r.Header.Get("X-Account") != "a") {
+			s.Errorf("the lookup for %q has the headers %v", key, r.Header)
+		}
+		return r.Method == http.MethodGet && respond(w, key)
+	}))
+}
+
+// TestLookupThatFindsAnyKey verifies that a page for unknown paths never completes a charge that did not happen, neither
+// for a duplicate, nor in the background, nor during a gap.
+func TestLookupThatFindsAnyKey(t *testing.T) {
+	for _, inGap := range []bool{false, true} {
+		runGapTest(t, true, func(s *gapTest) {
+			s.respondToLookups(func(w http.ResponseWriter, _ string) bool {
+				io.WriteString(w, "<!doctype html><title>Shop</title>")
+				return true
+			})
+			if inGap {
+				s.openQuietGap()
+				s.expect("a", "503 same_key", 0)
+			} else {
+				s.ledger.fail = func(_, _ string, n int) string { return map[int]string{1: "before"}[n] }
+				s.expect("a", "504 same_key", 0)
+				s.expect("a", "409 same_key", 0)
+				time.Sleep(time.Minute)
+				s.expectRecord("a", onced.StateUnknown)
+			}
+			s.expectProbe(ProbeFailed)
+			if !strings.Contains(s.log.String(), "check the path and the query in lookup") {
+				s.Errorf("the log does not name the fix:\n%s", s.log)
+			}
+			s.intercept.Store(nil)
+			s.expect("a", "201", 1)
+		})
+	}
+}
+
+// TestResponsesToDecoys verifies which responses to a decoy let a lookup complete a record. The key is short, so there is
+// a second decoy of its length if the service rejects the first.
+func TestResponsesToDecoys(t *testing.T) {
+	status := func(code int) func(http.ResponseWriter) { return func(w http.ResponseWriter) { w.WriteHeader(code) } }
+	outcome := func(text string) func(http.ResponseWriter) {
+		return func(w http.ResponseWriter) { w.Header().Set("Onced-Outcome", text) }
+	}
+	for name, c := range map[string]struct {
+		long, short func(http.ResponseWriter) // nil means the same as long
+		trusted     bool
+	}{
+		"plain 404":             {status(404), nil, true},
+		"400":                   {status(400), nil, true},
+		"403":                   {status(403), nil, true},
+		"204":                   {status(204), nil, true},
+		"empty list":            {func(w http.ResponseWriter) { io.WriteString(w, "[]") }, nil, true},
+		"200, not executed":     {outcome("not-executed"), nil, true},
+		"all short keys exist":  {status(404), status(200), true},
+		"long keys overflow":    {status(500), status(404), true},
+		"any valid key":         {status(400), status(200), false},
+		"any long key":          {status(200), status(404), false},
+		"200, unknown":          {outcome("unknown"), nil, false},
+		"redirect":              {status(302), nil, false},
+		"401":                   {status(401), nil, false},
+		"429":                   {status(429), nil, false},
+		"500":                   {status(500), nil, false},
+		"the connection breaks": {func(http.ResponseWriter) { panic(http.ErrAbortHandler) }, nil, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGapTest(t, true, func(s *gapTest) {
+				s.ledger.fail = func(string, string, int) string { return "after" }
+				s.respondToLookups(func(w http.ResponseWriter, key string) bool {
+					if len(key) == 1 && key != "k" && c.short != nil {
+						c.short(w)
+					} else if key != "k" {
+						c.long(w)
+					}
+					return key != "k"
+				})
+				s.expect("a", "504 same_key", 1)
+				s.expect("a", map[bool]string{true: "200", false: "409 same_key"}[c.trusted], 1)
+			})
+		})
+	}
+}
+
+// instance describes a gateway. Gateways with the same upstream have the same URL for it.
+type instance struct{ service, secret, upstream string }
+
+// startTill starts a service and its gateway, which claims its routes and has lookups in the background.
+func startTill(t *testing.T, k *hookedKeeper, node onced.Keeper, i instance, c Config) *till {
+	s := &till{t: t, log: newLogBuffer(), keeper: k, listener: memnet.Listen(), charged: map[[2]string]bool{}}
+	service := &http.Server{Handler: s}
+	go service.Serve(s.listener)
+	t.Cleanup(func() { service.Close() })
+	c.Service, c.Upstream, c.Tenant = i.service, "http://"+i.upstream, "header:X-Account"
+	var err error
+	s.g, err = New(c, Deps{
+		Keeper: cmp.Or(node, onced.Keeper(k)), Routes: k.Routes(), Secret: []byte(strings.Repeat(i.secret, 32)),
+		Dial: s.listener.Dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stop(s.g) })
+	synctest.Wait()
+	return s
+}
+
+// nodeWithoutDigests lists records like release 1.1.0.
+type nodeWithoutDigests struct{ onced.Keeper }
+
+func (n nodeWithoutDigests) List(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
+	page, err := n.Keeper.List(ctx, r)
+	for i := range page.Records {
+		page.Records[i].RouteDigest = ""
+	}
+	return page, err
+}
+
+// TestWhoSettlesAKey leaves a key unknown at a gateway that then stops. A second one sees it on each path to a lookup.
+func TestWhoSettlesAKey(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, second instance
+		settles       bool
+	}{
+		"other service":             {instance{"a", "1", "a"}, instance{"b", "2", "b"}, false},
+		"other name, same secret":   {instance{"a", "1", "a"}, instance{"b", "1", "b"}, false},
+		"other name, no secrets":    {instance{"a", "", "a"}, instance{"b", "", "b"}, false},
+		"no names, other secret":    {instance{"", "1", "a"}, instance{"", "2", "b"}, false},
+		"one name, other secret":    {instance{"", "1", "a"}, instance{"b", "2", "b"}, false},
+		"sibling":                   {instance{"a", "1", "a"}, instance{"a", "1", "b"}, true},
+		"sibling without names":     {instance{"", "1", "a"}, instance{"", "1", "b"}, true},
+		"sibling with a new name":   {instance{"", "1", "a"}, instance{"a", "1", "b"}, true},
+		"sibling that lacks a name": {instance{"a", "1", "a"}, instance{"", "1", "b"}, true},
+	} {
+		for _, path := range []string{"blocker", "blocker at an old node", "retry", "background"} {
+			t.Run(name+"/"+path, func(t *testing.T) {
+				testenv.InVirtualTime(t, func(t *testing.T) {
+					k, config := newHookedKeeper(), Config{Routes: []Route{payWithLookup}}
+					var node onced.Keeper
+					key := "b"
+					switch path {
+					case "blocker at an old node":
+						node = nodeWithoutDigests{k}
+					case "retry":
+						key = "a"
+					case "background":
+						config.ProbeHeaders = map[string]string{}
+					}
+					second := startTill(t, k, node, c.second, config)
+					first := startTill(t, k, node, c.first, config)
+					first.pay("a", "Status", "502").want(502)
+					first.stop()
+					time.Sleep(2 * routelist.ClaimMemory)
+					if path != "background" {
+						second.pay(key)
+					}
+					second.wantSettled(c.settles)
+				})
+			})
+		}
+	}
+}
+
+// wantSettled verifies whether the service was asked about the key a, and whether that is no longer unknown.
+func (s *till) wantSettled(want bool) {
+	s.t.Helper()
+	rec, _ := s.keeper.Get(s.t.Context(), onced.GetRequest{ID: onced.ID{Tenant: "acme", Key: "a"}})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	settled, asked := rec.State != onced.StateUnknown, len(s.lookups) > 0
+	if settled != want || asked != want {
+		s.t.Errorf("the key is %s after %d lookups, want settled: %t", rec.State, len(s.lookups), want)
+	}
+}
+
+func TestKeyOfAServiceThatHasJustStarted(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		k, config := newHookedKeeper(), Config{Routes: []Route{payWithLookup}}
+		second := startTill(t, k, nil, instance{"b", "2", "b"}, config)
+		startTill(t, k, nil, instance{"a", "1", "a"}, config).pay("a", "Status", "502").want(502)
+		second.pay("b").unknown(onced.RetrySameKey)
+		second.wantSettled(false)
+	})
+}
+
+func TestRenamedServiceSettlesOnceItsOldNameIsGone(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		k, config := newHookedKeeper(), Config{Routes: []Route{payWithLookup}}
+		old := startTill(t, k, nil, instance{"a", "1", "a"}, config)
+		old.pay("a", "Status", "502", "Charges", "no").want(502)
+		old.stop()
+		renamed := startTill(t, k, nil, instance{"b", "1", "a"}, config)
+		time.Sleep(time.Minute)
+		renamed.wantSettled(false)
+		time.Sleep(time.Minute)
+		renamed.wantSettled(true)
+	})
+}
+
+func TestWarningAboutASharedName(t *testing.T) {
+	elsewhere := func(r *Route) { r.Match = "POST /tickets/{order}/pay" }
+	inTurn := with(payOnce, func(r *Route) { r.OncePer, r.OneAtATime = nil, &Guard{Label: "order", Name: "payment"} })
+	for name, c := range map[string]struct {
+		service       string
+		first, second Route
+		warnings      int
+	}{
+		"orders":           {"b", paysRoute(), paysRoute(elsewhere), 1},
+		"guards":           {"b", payOnce, payOnce, 1},
+		"order and guard":  {"b", paysRoute(), inTurn, 0},
+		"one at a time":    {"b", inTurn, with(inTurn, elsewhere), 1},
+		"other guard":      {"b", payOnce, with(payOnce, elsewhere), 0},
+		"the same service": {"a", paysRoute(), paysRoute(elsewhere), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.InVirtualTime(t, func(t *testing.T) {
+				k := newHookedKeeper()
+				first := startTill(t, k, nil, instance{"a", "1", "a"}, Config{Routes: []Route{c.first}})
+				second := startTill(t, k, nil, instance{c.service, "1", "b"}, Config{Routes: []Route{c.second}})
+				unrelated := startTill(t, k, nil, instance{"c", "1", "c"}, Config{Routes: []Route{{Match: "POST /mail"}}})
+				time.Sleep(5 * time.Minute)
+				for s, want := range map[*till]int{first: c.warnings, second: c.warnings, unrelated: 0} {
+					if strings.Count(s.log.String(), "share the name") != want {
+						t.Errorf("want %d warnings in\n%s", want, s.log)
+					}
+				}
+			})
+		})
+	}
 }

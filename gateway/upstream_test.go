@@ -566,3 +566,118 @@ func TestAbandonedRequest(t *testing.T) {
 		}
 	}
 }
+
+// slowConn sends 40 kbit/s. Write does not wait, because the clock of a synctest bubble would stop while another goroutine
+// waits for the lock of the connection.
+type slowConn struct {
+	net.Conn
+	queue chan []byte
+}
+
+func (c slowConn) Write(p []byte) (int, error) {
+	for piece := range slices.Chunk(p, 1000) {
+		c.queue <- slices.Clone(piece)
+	}
+	return len(p), nil
+}
+
+func (c slowConn) deliver(ctx context.Context) {
+	for {
+		select {
+		case piece := <-c.queue:
+			time.Sleep(time.Duration(len(piece)) * time.Second / 5000)
+			c.Conn.Write(piece)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// TestSlowConnection slows down the connection instead of the body, so the client sends frames as large as the gateway
+// allows. The gateway sees nothing of an HTTP/2 frame before its end.
+func TestSlowConnection(t *testing.T) {
+	testInMemory(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }, func(t *testing.T, client *http.Client) {
+		defer time.Sleep(time.Minute) // until the queue is empty
+		transport := client.Transport.(*http.Transport)
+		dial := transport.DialContext
+		transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			c, err := dial(ctx, network, address)
+			slow := slowConn{c, make(chan []byte, 1000)}
+			go slow.deliver(t.Context())
+			return slow, err
+		}
+		for _, body := range []string{"", strings.Repeat("x", 90_000)} { // after the first, the client knows the gateway's settings
+			r, _ := http.NewRequest("POST", "http://gateway/charge", strings.NewReader(body))
+			r.Header.Set(onced.KeyHeader, fmt.Sprint(len(body)))
+			resp, err := client.Do(r)
+			if err != nil || resp.StatusCode != 200 {
+				t.Fatalf("got %v, %v", resp, err)
+			}
+			resp.Body.Close()
+			time.Sleep(time.Second)
+		}
+	}, Route{Match: "POST /charge"})
+}
+
+// TestIdleCallPasses verifies that an unprotected gRPC stream can be silent before its response begins.
+func TestIdleCallPasses(t *testing.T) {
+	testInMemory(t, echo, func(t *testing.T, client *http.Client) {
+		resp, err := client.Post("http://gateway/shop.Chat/Talk", "application/grpc", slowBody{strings.NewReader("ab"), 1, time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if body, _ := io.ReadAll(resp.Body); string(body) != "ab" {
+			t.Errorf("got %q with %v", body, resp.Header)
+		}
+	})
+}
+
+// slowBody is a request body that yields a piece after each pause.
+type slowBody struct {
+	io.Reader
+	piece int
+	pause time.Duration
+}
+
+func (b slowBody) Read(p []byte) (int, error) {
+	time.Sleep(b.pause)
+	return b.Reader.Read(p[:min(len(p), b.piece)])
+}
+
+// TestSlowUploads verifies that the defaults allow a slow mobile link, but not a client that only keeps a request alive.
+func TestSlowUploads(t *testing.T) {
+	for name, c := range map[string]struct {
+		bytesPerSecond, status int
+		within                 time.Duration
+	}{
+		"40 kbit/s": {5000, 200, 20 * time.Second},
+		"20 kbit/s": {2500, 200, 40 * time.Second},
+		"4 kbit/s":  {500, 400, 15 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var runs atomic.Int32
+			count := func(w http.ResponseWriter, r *http.Request) {
+				runs.Add(1)
+				echo(w, r)
+			}
+			testInMemory(t, count, func(t *testing.T, client *http.Client) {
+				defer time.Sleep(time.Second) // until the transport's last read has ended
+				runs.Store(0)
+				upload := strings.Repeat("x", 90_000)
+				r, _ := http.NewRequest("POST", "http://gateway/charge", slowBody{strings.NewReader(upload), c.bytesPerSecond / 5, time.Second / 5})
+				r.Header.Set(onced.KeyHeader, "k")
+				start := time.Now()
+				resp, err := client.Do(r)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer resp.Body.Close()
+				text, _ := io.ReadAll(resp.Body)
+				if ok := c.status == 200; resp.StatusCode != c.status || ok != (string(text) == upload) || ok != (runs.Load() == 1) || time.Since(start) > c.within {
+					t.Fatalf("after %v and %d runs: %d %.300s", time.Since(start), runs.Load(), resp.StatusCode, text)
+				}
+			}, Route{Match: "POST /charge"})
+		})
+	}
+}

@@ -5,10 +5,13 @@ import (
 	"encoding/json/jsontext"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -223,4 +226,106 @@ func (b *batch) count(name, outcome string) {
 	if b.Metrics != nil {
 		b.Metrics.Operation(name, outcome)
 	}
+}
+
+// authorizeTenants makes each operation fail whose tenant the caller could not name in the header of an individual call.
+func (c *call) authorizeTenants(operations []wire.Operation) {
+	var other *call // c with a header that can be changed
+	var verdicts map[string]error
+	for i, operation := range operations {
+		if operation.Err != nil {
+			continue
+		}
+		_, id := describeRequest(operation.Request)
+		if id.Tenant == c.id.Tenant {
+			continue
+		}
+		if other == nil {
+			other, verdicts = &call{api: c.api, r: c.r.Clone(c.r.Context())}, map[string]error{}
+		}
+		err, known := verdicts[id.Tenant]
+		if !known {
+			other.r.Header.Set(TenantHeader, id.Tenant)
+			var caller Caller
+			caller, err = other.authenticate(endpoint{right: tokens.MayUseKeys})
+			// The operation runs with the roles of the batch. A custom Authenticator can choose others, or another tenant.
+			if err == nil && (caller.Tenant != id.Tenant || caller.Roles != c.caller.Roles) {
+				err = onced.Problemf(onced.CodeInvalidRequest, "the credentials allow the tenant %s only in the %s header", id.Tenant, TenantHeader)
+			}
+			verdicts[id.Tenant] = err
+		}
+		if err != nil {
+			operations[i] = wire.Operation{Err: err}
+		}
+	}
+}
+
+// workerIdleTime is how long a goroutine waits for its next function, at least. It ends before twice that time.
+const workerIdleTime = 100 * time.Millisecond
+
+// workers runs functions on goroutines that it reuses. A new goroutine starts with a small stack, and growing it for
+// an operation of a batch costs more than decoding and encoding that operation. The zero value is ready for use.
+type workers struct {
+	mu       sync.Mutex
+	idle     []chan func() // the most recently used one is last
+	unneeded int           // how many at the start of idle have not been used since the last sweep
+	sweeping bool          // a sweep is scheduled
+}
+
+type workersKey struct{}
+
+// workersOf returns the workers of the server of a request. It returns nil if NewServer has not created the server, so
+// that a handler on its own leaves no goroutines behind.
+func workersOf(r *http.Request) *workers {
+	w, _ := r.Context().Value(workersKey{}).(*workers)
+	return w
+}
+
+// start runs f concurrently, on a new goroutine if w is nil. It never waits for another function.
+func (w *workers) start(f func()) {
+	if w == nil {
+		go f()
+		return
+	}
+	w.mu.Lock()
+	last := len(w.idle) - 1
+	if last < 0 {
+		w.mu.Unlock()
+		go w.work(f)
+		return
+	}
+	next := w.idle[last]
+	w.idle, w.unneeded = w.idle[:last], min(w.unneeded, last)
+	w.mu.Unlock()
+	next <- f
+}
+
+func (w *workers) work(f func()) {
+	next := make(chan func(), 1)
+	for ; f != nil; f = <-next {
+		f()
+		w.mu.Lock()
+		w.idle = append(w.idle, next)
+		w.scheduleSweep()
+		w.mu.Unlock()
+	}
+}
+
+// scheduleSweep requires w.mu.
+func (w *workers) scheduleSweep() {
+	if !w.sweeping && len(w.idle) > 0 {
+		w.sweeping, w.unneeded = true, len(w.idle)
+		time.AfterFunc(workerIdleTime, w.sweep)
+	}
+}
+
+// sweep ends the goroutines that have been idle since it was scheduled.
+func (w *workers) sweep() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, next := range w.idle[:w.unneeded] {
+		close(next)
+	}
+	w.idle, w.unneeded, w.sweeping = slices.Delete(w.idle, 0, w.unneeded), 0, false
+	w.scheduleSweep()
 }

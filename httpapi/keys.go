@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
@@ -348,3 +349,160 @@ func (c *call) listDecisions() error {
 	c.reply(http.StatusOK, "ok", wire.EncodeDecisions(page))
 	return nil
 }
+
+func (c *call) allow() error {
+	data, err := c.requestBody()
+	if err != nil {
+		return err
+	}
+	r, err := wire.DecodeAllow(data, c.id)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.operatorContext(r.Token == 0)
+	defer cancel()
+	r.Who = c.caller.Name
+	record, err := c.Guards.Allow(ctx, r)
+	c.auditKey("allow", err, r.Reason, false)
+	return c.replyRecord(record, err)
+}
+
+// labelAndAccount reads these filters of a list. An empty one is an error, because it would select all records.
+func (p params) labelAndAccount(r *onced.ListRequest) error {
+	for _, name := range []string{"label", "label_value", "account"} {
+		if value, ok := p[name]; ok && value == "" {
+			return onced.Problemf(onced.CodeInvalidRequest, "the parameter %s is empty", name)
+		}
+	}
+	r.Label, r.LabelValue, r.Account = p["label"], p["label_value"], p["account"]
+	if r.Label != "" && r.LabelValue == "" {
+		return onced.Problemf(onced.CodeInvalidRequest, "the parameter label is only a name, and requires label_value, as in label=order&label_value=A-1042")
+	}
+	return r.ValidateLabel()
+}
+
+// isByLookup reports whether a gateway's lookup has caused the call.
+func (c *call) isByLookup() bool { return c.r.Header.Get(wire.LookupHeader) == "true" }
+
+func (c *call) questions() error {
+	data, err := c.requestBody()
+	if err != nil {
+		return err
+	}
+	r, err := wire.DecodeQuestions(data)
+	if err != nil {
+		return err
+	}
+	r.Tenant, r.Caller, r.AllAccounts = c.id.Tenant, c.caller.home, c.caller.require(tokens.MayChooseTenant) == nil
+	ctx, cancel := c.context(0, false)
+	defer cancel()
+	result, err := c.Lookups.Questions(ctx, r)
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodeQuestionsResult(result))
+	return nil
+}
+
+func (c *call) answer() error {
+	data, err := c.responseBody()
+	if err != nil {
+		return err
+	}
+	r, err := decodeInTurn(c, wire.DecodeAnswer, data, c.id)
+	if err != nil {
+		return err
+	}
+	if err := c.checkResponse(r.Response); err != nil {
+		return err
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	return c.replyRecord(c.Lookups.Answer(ctx, r))
+}
+
+func (c *call) search() error {
+	r := admin.SearchRequest{ID: c.params["id"], Cursor: c.params["cursor"]}
+	if _, ok := c.params["scope"]; ok {
+		r.Scope = &c.id.Scope
+	}
+	var err error
+	if r.Limit, err = c.params.limit(); err != nil {
+		return err
+	}
+	if r.Tenant, r.AllTenants, err = c.listedTenant(); err != nil {
+		return err
+	}
+	ctx, cancel := c.context(0, false)
+	defer cancel()
+	page, err := c.Searcher.Search(ctx, r)
+	if err != nil {
+		return err
+	}
+	page.Records = c.caller.visible(page.Records)
+	c.reply(http.StatusOK, "ok", wire.EncodeSearch(page))
+	return nil
+}
+
+func addErasure(routes map[string]methods) {
+	routes["/v1/erase"] = methods{"POST": {name: "erase", right: tokens.MaySettleKeys, serve: (*call).erase}}
+	routes["/v1/purge"] = methods{"GET": {name: "purge", right: tokens.MaySettleKeys, params: []string{"wait"}, serve: (*call).purge}}
+}
+
+func (c *call) erase() error {
+	data, err := c.requestBody()
+	if err != nil {
+		return err
+	}
+	r, err := wire.DecodeErase(data, c.id.Tenant)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	r.Who = c.caller.Name
+	result, err := c.Eraser.Erase(ctx, r)
+	if changed := result.Records+result.Values > result.Already; !r.DryRun && (r.Cursor == "" || changed || err != nil) {
+		c.auditErasure(r, result, err)
+	}
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodeErased(result))
+	return nil
+}
+
+// auditErasure logs a page of an erasure. It leaves out the value of the label, which is what the operator wants to remove.
+func (c *call) auditErasure(r onced.EraseRequest, result onced.EraseResult, err error) {
+	attrs := []slog.Attr{slog.String("tenant", r.Tenant), slog.String("reason", r.Reason)}
+	switch {
+	case r.Key != "":
+		attrs = append(attrs, slog.String("by", "key"), logs.AuditScope(onced.ID{Tenant: r.Tenant, Scope: r.Scope, Key: r.Key}), slog.String("key", string(r.Key)))
+	case r.LabelValue != "":
+		attrs = append(attrs, slog.String("by", "label"), slog.String("label", r.Label))
+	default:
+		attrs = append(attrs, slog.String("by", "tenant"))
+	}
+	if r.AllTenants {
+		attrs = append(attrs, slog.Any("tenants", result.Tenants))
+	}
+	c.audit("erase", err, append(attrs, slog.Int64("records", result.Records), slog.Int64("values", result.Values))...)
+}
+
+func (c *call) purge() error {
+	wait, err := c.params.wait()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.r.Context(), max(wait, minPurgeWait))
+	defer cancel()
+	status, err := c.Eraser.AwaitPurge(ctx)
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodePurge(status))
+	return nil
+}
+
+// minPurgeWait gives the node time to learn from the leader which erasures there are.
+const minPurgeWait = time.Second

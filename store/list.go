@@ -1,9 +1,12 @@
 package store
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -228,4 +231,100 @@ func (q ListQuery) read(s *pebble.Snapshot, iter *pebble.Iterator, id onced.ID) 
 		return nil, err
 	}
 	return followRow(direct{s}, id, v)
+}
+
+// This file keeps the index of labels. It has only their values, so that a search needs no name. Readers compare the row,
+// so a short digest is enough.
+//
+// The rows of guards follow the entries for their value. Lists and exports then need not read them, and Pebble finds the place
+// of both keys with one search.
+
+const (
+	labelPrefixBytes = 1 + fsm.LabelPrefixBytes
+	guardMark        = 0xff // no tenant begins with it
+)
+
+// appendLabelPrefix appends what precedes the IDs of the rows with a value.
+func appendLabelPrefix(b []byte, value string) []byte {
+	prefix := fsm.LabelPrefix(value)
+	return append(append(b, spaceLabel), prefix[:]...)
+}
+
+// rowKey returns the key of the row of a record or a guard.
+func rowKey(b []byte, id onced.ID) []byte {
+	if id.Scope != fsm.GuardScope || len(id.Key) < fsm.LabelPrefixBytes {
+		return idKey(b, spaceRow, id)
+	}
+	b = append(append(append(b, spaceLabel), id.Key[:fsm.LabelPrefixBytes]...), guardMark)
+	return append(append(append(b, id.Tenant...), 0), id.Key[fsm.LabelPrefixBytes:]...)
+}
+
+func isGuardKey(key []byte) bool {
+	return key[0] == spaceLabel && len(key) > labelPrefixBytes && key[labelPrefixBytes] == guardMark
+}
+
+// putGuard writes the row of a guard, which is never open or due.
+func (w *batchWriter) putGuard(r *txRow) {
+	switch {
+	case r.row != nil:
+		w.val = r.row.Append(w.val[:0])
+		w.set(rowKey(w.key[:0], r.id), w.val)
+	case r.old != nil:
+		w.delete(rowKey(w.key[:0], r.id))
+	}
+}
+
+// putLabels updates the index for a row. The deletions come first, so a value that stays is written again.
+func (w *batchWriter) putLabels(id onced.ID, was, is *onced.Subject) {
+	if was != is {
+		// Each entry is set only once, so that Pebble can drop its deletion together with it.
+		w.addLabels(pebble.InternalKeyKindSingleDelete, id, was)
+		w.addLabels(pebble.InternalKeyKindSet, id, is)
+	}
+}
+
+// addLabels adds one write for each entry of a subject, which can be nil.
+func (w *batchWriter) addLabels(kind pebble.InternalKeyKind, id onced.ID, s *onced.Subject) {
+	if s == nil {
+		return
+	}
+	prefixes := make([][fsm.LabelPrefixBytes]byte, 0, onced.MaxLabels)
+	for _, name := range s.LabelNames() {
+		if prefix := fsm.LabelPrefix(s.Labels[name]); !slices.Contains(prefixes, prefix) {
+			prefixes = append(prefixes, prefix)
+			w.add(kind, appendID(append(append(w.key[:0], spaceLabel), prefix[:]...), id), nil)
+		}
+	}
+}
+
+const (
+	scanStep     = 4096 // the keys that one iterator reads; it keeps old files and memtables alive
+	maxScanPause = 10 * time.Millisecond
+)
+
+// scan calls use with each key that is in a space for the whole time, and possibly with others.
+func (d *db) scan(space byte, use func(key, value []byte) error) error {
+	return d.scanRange([]byte{space}, spaceEnd(space), use)
+}
+
+// scanRange is like scan for the keys from one up to, but not including, another.
+func (d *db) scanRange(from, end []byte, use func(key, value []byte) error) error {
+	for d.mover.ctx.Err() == nil {
+		began := time.Now()
+		bounds, n := &pebble.IterOptions{LowerBound: from, UpperBound: end}, 0
+		from = nil
+		err := each(d, bounds, func(key, value []byte) error {
+			if n++; n > scanStep {
+				from = bytes.Clone(key)
+				return errEnough
+			}
+			return use(key, value)
+		})
+		if err != nil || from == nil {
+			return err
+		}
+		// Leave half of the time to requests. While all processors are busy, Go looks at the network only every 10 ms.
+		pause(d.mover.ctx, min(time.Since(began), maxScanPause))
+	}
+	return ErrClosed
 }

@@ -10,9 +10,12 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/legacy"
 )
 
@@ -256,4 +259,123 @@ func (d *Dir) migrateLog(old *legacy.Dir) error {
 		return err
 	}
 	return d.logs.StoreLogs(batch)
+}
+
+// install replaces the old files with those in stagedDir. It can be repeated after an interruption at any point: a file in
+// the data directory is old for as long as stagedDir has one with its name.
+func (m *Migration) install() error {
+	f := m.files
+	if err := f.MkdirAll(f.path(replacedDir), 0o700); err != nil {
+		return err
+	}
+	names, err := f.List(f.root)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if n, ok := tableNumber(name); ok && n != 1 { // The new table is the first one.
+			if err := f.move(name, f.root, f.path(replacedDir)); err != nil {
+				return err
+			}
+		}
+	}
+	for _, name := range []string{tableName(1), currentFile, snapshotsDir, raftDir, identityFile} {
+		staged, err := f.exists(f.path(stagedDir, name))
+		if staged {
+			err = f.move(name, f.root, f.path(replacedDir))
+		}
+		if staged && err == nil {
+			err = f.move(name, f.path(stagedDir), f.root)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	d, err := openLocked(f.root, m.openOptions(), nil)
+	if err != nil {
+		return err
+	}
+	if err := d.Close(); err != nil {
+		return err
+	}
+	if err := f.RemoveAll(f.path(replacedDir)); err != nil {
+		return err
+	}
+	if err := keepOwner(f.root, WorkMigrate); err != nil {
+		return fmt.Errorf("setting the owner of the new files: %w", err)
+	}
+	return f.finishWork()
+}
+
+// move durably moves a file to another directory, if it exists.
+func (f files) move(name, from, to string) error {
+	if err := f.Rename(f.PathJoin(from, name), f.PathJoin(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return errors.Join(f.syncDir(to), f.syncDir(from))
+}
+
+// convertBatchBytes is the size of the writes that fill a converted table.
+const convertBatchBytes = 1 << 20
+
+// readLegacyTable calls read with the table of feature level 1 in a directory, which it does not change. It returns
+// legacy.ErrOtherLevel for any other table.
+func (t *Table) readLegacyTable(dir string, read func(*legacy.Table) error) error {
+	if _, err := t.files.Stat(dir); err != nil {
+		return err
+	}
+	options := pebbleOptions(t.files, t.opts)
+	options.ReadOnly = true
+	db, err := openPebble(t.files.guard, dir, options)
+	if err == nil {
+		var old *legacy.Table
+		if old, err = legacy.ReadTable(db); err == nil {
+			err = read(old)
+		}
+		err = errors.Join(err, closePebble(t.files.guard, db))
+	}
+	if pebble.IsCorruptionError(err) {
+		reason, _, _ := strings.Cut(err.Error(), "\n")
+		return fmt.Errorf("reading table %s: %w: %s", dir, ErrDamaged, reason)
+	}
+	return err
+}
+
+// convert durably fills an empty table with the content of one of feature level 1.
+func (t *Table) convert(old *legacy.Table, p Progress) error {
+	t.writes.Lock()
+	defer t.writes.Unlock()
+	return t.use(func(d *db) error {
+		w := &batchWriter{dueFloor: d.dueFloor}
+		commit := func(limit int) error {
+			if w.err != nil || len(w.data) < limit {
+				return w.err
+			}
+			return t.write(w, tableState{applied: old.Applied, term: old.Term, meta: old.Meta})
+		}
+		p.Begin("convert", "records")
+		done := 0
+		err := old.EachRow(func(id onced.ID, row *fsm.Row) error {
+			w.putRow(&txRow{id: id, row: row})
+			done++
+			if err := commit(convertBatchBytes); err != nil {
+				return err
+			}
+			return p.Advance(done, old.Rows)
+		})
+		if err != nil {
+			return err
+		}
+		err = old.EachCancel(func(id onced.ID, owner string, until int64) error {
+			w.putCancel(&txCancel{txOwner: txOwner{id, owner}, until: until})
+			return commit(convertBatchBytes)
+		})
+		for tenant, counts := range old.Counts {
+			w.putCounts(&txCounts{tenant: tenant, counts: counts})
+		}
+		if err := errors.Join(err, commit(0)); err != nil {
+			return err
+		}
+		return d.flush()
+	})
 }

@@ -1,13 +1,19 @@
 package store
 
 import (
+	"bufio"
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
+	"math"
 	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -190,4 +196,188 @@ func (l pebbleLogger) Fatalf(format string, args ...any) {
 	}
 	l.guard.trip(fmt.Errorf("writing the table: %w", pebbleError(err)))
 	runtime.Goexit()
+}
+
+// tuneCompactions sets the options that decide how often Pebble rewrites the table. clock is the table's time.
+// BenchmarkSteady shows their effect.
+func tuneCompactions(o *pebble.Options, clock *atomic.Int64) {
+	// A compaction out of L0 rewrites the random keys of the level below, even if it adds few. Waiting for twelve flushes
+	// slows down only retries, because keyFilter answers for new keys.
+	o.L0CompactionThreshold = 24
+	o.L0StopWritesThreshold = 64 // A purge or a burst must not block writes.
+	o.L0CompactionFileThreshold = 200
+	o.LBaseMaxBytes = 32 << 20
+	// These heuristics would rewrite rows that are about to expire, or that no compaction has to touch.
+	o.Experimental.TombstoneDenseCompactionThreshold = -1
+	o.Experimental.ReadSamplingMultiplier = -1
+	o.Experimental.MultiLevelCompactionHeuristic = pebble.NoMultiLevel{}
+	// A file that is only partly in use would keep deleted responses that no compaction of their keys removes.
+	o.Experimental.EnableDeleteOnlyCompactionExcises = func() bool { return false }
+	o.Experimental.SpanPolicyFunc = func(start []byte) (pebble.SpanPolicy, []byte, error) {
+		return pebble.SpanPolicy{}, fileEnd(start, clock.Load()), nil
+	}
+	for i := range o.Levels {
+		o.Levels[i].BlockSize = 8 << 10
+		o.Levels[i].IndexBlockSize = 64 << 10
+		o.TargetFileSizes[i] = 16 << 20
+	}
+	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
+}
+
+// minFileSpan is the time, in milliseconds, that the keys of a file may always span.
+const minFileSpan = 10_000
+
+// fileEnd returns the key before which a file that begins with start must end, or nil.
+//
+// Pebble moves a file to the next level without rewriting it only if it overlaps no file there. So rows in the order of
+// time must not share a file with random keys, with the deletions of expired rows, or with rows of a much longer retention.
+func fileEnd(start []byte, now int64) []byte {
+	space := start[0]
+	if space > spaceDue {
+		return nil
+	}
+	if space == spaceDecision {
+		return spaceEnd(space)
+	}
+	at := int64(math.MinInt64) // A range that dropPast has deleted begins without a time.
+	if len(start) >= timeKeyBytes {
+		at = decodeTime(start)
+	}
+	end := now + 1
+	if at > now {
+		end = at + max(at-now, minFileSpan)
+	}
+	if key := appendTime(nil, space, end); bytes.Compare(key, start) > 0 { // Otherwise, the time has overflowed.
+		return key
+	}
+	return spaceEnd(space)
+}
+
+// mover takes flushed files of rows in the order of time out of L0, one by one. Pebble moves a single file without
+// rewriting it, but it would take many at once, and so write every response a second time.
+//
+// The mover changes no content. Whatever it skips is left to Pebble's own compactions.
+type mover struct {
+	flushes chan []pebble.TableInfo // the files of each flush
+	ctx     context.Context         // ends when the database is closed
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+// newMover returns a mover that learns of the flushes of a database with the given options.
+func newMover(o *pebble.Options) *mover {
+	m := &mover{flushes: make(chan []pebble.TableInfo, 16), stop: func() {}}
+	o.EventListener.FlushEnd = func(i pebble.FlushInfo) {
+		select {
+		case m.flushes <- i.Output:
+		default: // It must not wait, because Pebble holds its lock.
+		}
+	}
+	return m
+}
+
+// start moves files of at least minBytes until stop is called. Smaller ones are better merged.
+func (m *mover) start(d *db, minBytes uint64) {
+	var ctx context.Context
+	ctx, m.stop = context.WithCancel(context.Background())
+	m.ctx = ctx
+	m.running.Go(func() {
+		// A file waits for the next flush. If it overlaps the memtable, moving it would force that flush early.
+		var waiting []pebble.TableInfo
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case flushed := <-m.flushes:
+				d.unconfirmed.save()
+				for _, file := range waiting {
+					if file.Size >= minBytes && ctx.Err() == nil {
+						d.move(ctx, file)
+					}
+				}
+				waiting = flushed
+			}
+		}
+	})
+}
+
+// move moves a file out of L0 if its rows are due in the future, and no other file overlaps it.
+func (d *db) move(ctx context.Context, file pebble.TableInfo) {
+	first, last := file.Smallest.UserKey, file.Largest.UserKey
+	inOrder := len(first) >= timeKeyBytes && (first[0] == spaceDue || first[0] == spaceResponse)
+	if !inOrder || decodeTime(first) <= d.clock.Load() {
+		return
+	}
+	size, err := d.EstimateDiskUsage(first, last)
+	if err == nil && size <= file.Size {
+		err = d.Compact(ctx, first, last, false)
+	}
+	if err != nil && ctx.Err() == nil { // A failure of the disk also reaches BackgroundError.
+		d.log.Debug("could not move a file of the table", "error", err)
+	}
+}
+
+// yieldingFS lets other goroutines run before each write to a new file. Flushes, compactions, and transfers keep a
+// processor busy for long, and Go's scheduler interrupts them only every 10 ms. On a node with GOMAXPROCS=1, each step
+// of a request would have to wait for that.
+//
+// It also makes room for each write on a full disk.
+type yieldingFS struct {
+	vfs.FS
+	ballast *ballast
+}
+
+func (f yieldingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.Create(name, category)
+	if err != nil {
+		return nil, err
+	}
+	yielding := yieldingFile{file, f.ballast}
+	if strings.HasSuffix(name, ".sst") {
+		return &bufferedFile{file, bufio.NewWriterSize(yielding, tableWriteBytes)}, nil
+	}
+	return yielding, nil
+}
+
+type yieldingFile struct {
+	vfs.File
+	ballast *ballast
+}
+
+func (f yieldingFile) Write(p []byte) (int, error) {
+	runtime.Gosched()
+	defer f.ballast.claim(int64(len(p)))()
+	return f.File.Write(p)
+}
+
+// tableWriteBytes is the size of a write to one of Pebble's tables. Compressing that much takes about 0.1 ms.
+const tableWriteBytes = 64 << 10
+
+// bufferedFile combines the writes to one of Pebble's tables, which come a block at a time. Nothing reads such a file
+// before it is closed.
+type bufferedFile struct {
+	vfs.File
+	buffer *bufio.Writer
+}
+
+func (f *bufferedFile) Write(p []byte) (int, error) { return f.buffer.Write(p) }
+
+func (f *bufferedFile) Sync() error { return f.flushAnd(f.File.Sync) }
+
+func (f *bufferedFile) SyncData() error { return f.flushAnd(f.File.SyncData) }
+
+func (f *bufferedFile) SyncTo(length int64) (full bool, err error) {
+	if err := f.buffer.Flush(); err != nil {
+		return false, err
+	}
+	return f.File.SyncTo(length)
+}
+
+func (f *bufferedFile) Close() error { return errors.Join(f.buffer.Flush(), f.File.Close()) }
+
+func (f *bufferedFile) flushAnd(sync func() error) error {
+	if err := f.buffer.Flush(); err != nil {
+		return err
+	}
+	return sync()
 }

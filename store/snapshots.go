@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -8,8 +9,11 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/internal/disk"
@@ -219,4 +223,368 @@ func (s *SnapshotStore) remove(id string) error {
 		return err
 	}
 	return errors.Join(s.files.syncDir(s.files.path(snapshotsDir)), s.files.RemoveAll(dir+tmpSuffix))
+}
+
+var (
+	_ raft.FSMSnapshot  = (*tableSnapshot)(nil)
+	_ raft.SnapshotSink = (*sink)(nil)
+)
+
+// tableSnapshot is a snapshot of the state machine. The data stays in the table.
+type tableSnapshot struct{ table *Table }
+
+// Snapshot returns a snapshot for raft.FSM.Snapshot. It must be called on the state machine's goroutine, once all
+// entries that Raft has passed to the state machine are committed to the table.
+func (t *Table) Snapshot() raft.FSMSnapshot { return &tableSnapshot{t} }
+
+// Persist implements raft.FSMSnapshot. It flushes the table and copies no data.
+func (s *tableSnapshot) Persist(to raft.SnapshotSink) error {
+	k, ok := to.(*sink)
+	if !ok {
+		return errors.Join(fmt.Errorf("taking snapshot %s: it belongs to another store", to.ID()), to.Cancel())
+	}
+	if err := s.table.flushUpTo(k.snap.Index, k.snap.Term); err != nil {
+		return errors.Join(fmt.Errorf("taking snapshot %s: %w", k.ID(), err), k.Cancel())
+	}
+	k.flushed = true
+	return k.Close()
+}
+
+// Release implements raft.FSMSnapshot.
+func (s *tableSnapshot) Release() {}
+
+// flushUpTo raises the table's applied index to at least index, and flushes the table. Raft does not pass all entries
+// to the state machine, such as barriers, so the table can be at an earlier index than the snapshot.
+func (t *Table) flushUpTo(index, term uint64) error {
+	if err := t.advance(index, term); err != nil {
+		return err
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	if applied := t.Applied(); applied < index {
+		return fmt.Errorf("%w: it ends at entry %d, but the snapshot ends at entry %d", ErrBehind, applied, index)
+	}
+	return nil
+}
+
+// sink creates a snapshot, in a directory that gets its final name in Close. Raft either passes it to
+// tableSnapshot.Persist, or writes the stream of another node to it.
+type sink struct {
+	store *SnapshotStore
+	snap  snapshot
+	tmp   string // the unfinished directory
+
+	flushed bool // whether the table on disk has all entries up to the index
+
+	label []byte    // the first bytes of the stream
+	body  *unpacker // receives the rest
+
+	done     bool
+	canceled bool
+}
+
+// Create implements raft.SnapshotStore. It writes nothing to disk.
+func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
+	configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	if version != 1 {
+		return nil, fmt.Errorf("creating a snapshot: version %d is not supported", version)
+	}
+	if index == 0 {
+		return nil, errors.New("creating a snapshot: its index is 0")
+	}
+	s.mu.Lock()
+	s.seq++
+	seq := s.seq
+	s.mu.Unlock()
+	id := fmt.Sprintf("%d-%d-%d", term, index, seq)
+	k := &sink{store: s, tmp: s.dir(id) + tmpSuffix, snap: snapshot{
+		FormatVersion: FormatVersion, ID: id, Seq: seq, Index: index, Term: term,
+		Version: version, Configuration: configuration.Clone(), ConfigurationIndex: configurationIndex,
+	}}
+	return k, nil
+}
+
+// ID implements raft.SnapshotSink.
+func (k *sink) ID() string { return k.snap.ID }
+
+// Write implements raft.SnapshotSink. It expects a stream from SnapshotStore.Open or Table.OpenBackup.
+func (k *sink) Write(p []byte) (int, error) {
+	if err := k.write(p); err != nil {
+		return 0, fmt.Errorf("writing snapshot %s: %w", k.snap.ID, err)
+	}
+	return len(p), nil
+}
+
+func (k *sink) write(p []byte) error {
+	if k.done {
+		return errors.New("it is closed")
+	}
+	if k.body == nil {
+		n := min(len(p), labelSize-len(k.label))
+		k.label, p = append(k.label, p[:n]...), p[n:]
+		if len(k.label) < labelSize {
+			return nil
+		}
+		if err := k.startBody(); err != nil {
+			return err
+		}
+	}
+	n, err := k.body.Write(p)
+	k.snap.StateBytes += int64(n)
+	return err
+}
+
+// startBody verifies the label, and begins to unpack the body.
+func (k *sink) startBody() error {
+	l, err := decodeLabel(k.label)
+	if err != nil {
+		return err
+	}
+	// A stream that was created for another index is a backup of another log.
+	k.snap.Rebase = l != label{labelSnapshot, k.snap.Index, k.snap.Term}
+	k.body, k.snap.received = k.store.files.startUnpacker(k.tmp), unpackedDir
+	return nil
+}
+
+// Close implements raft.SnapshotSink. The snapshot is durable when it returns nil, and does not exist after an error.
+func (k *sink) Close() error {
+	if k.canceled {
+		return fmt.Errorf("closing snapshot %s: it was canceled", k.snap.ID)
+	}
+	if k.done {
+		return nil
+	}
+	if err := k.finish(); err != nil {
+		return errors.Join(fmt.Errorf("closing snapshot %s: %w", k.snap.ID, err), k.Cancel())
+	}
+	k.done = true
+	k.store.add(k.snap)
+	return nil
+}
+
+func (k *sink) finish() error {
+	switch {
+	case k.body != nil:
+		if err := k.body.finish(); err != nil {
+			return err
+		}
+	case len(k.label) > 0:
+		return fmt.Errorf("%w: it is truncated", ErrDamaged)
+	case !k.flushed:
+		return errors.New("it has no data")
+	}
+	data, err := disk.Seal(k.snap)
+	if err != nil {
+		return err
+	}
+	f := k.store.files
+	if err := f.MkdirAll(k.tmp, 0o700); err != nil {
+		return err
+	}
+	if err := f.writeSynced(f.PathJoin(k.tmp, metaFile), data); err != nil {
+		return err
+	}
+	if err := f.syncDir(k.tmp); err != nil {
+		return err
+	}
+	return f.publish(k.store.dir(k.snap.ID))
+}
+
+// Cancel implements raft.SnapshotSink. It removes the snapshot.
+func (k *sink) Cancel() error {
+	if k.done {
+		return nil
+	}
+	k.done, k.canceled = true, true
+	var errs []error
+	if k.body != nil {
+		_ = k.body.finish() // Its files are removed below.
+	}
+	// If only the last sync failed, the directory already has its final name.
+	if exists, err := k.store.files.exists(k.store.dir(k.snap.ID)); exists || err != nil {
+		errs = append(errs, err, k.store.remove(k.snap.ID))
+	}
+	errs = append(errs, k.store.files.RemoveAll(k.tmp))
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("canceling snapshot %s: %w", k.snap.ID, err)
+	}
+	return nil
+}
+
+// Sending reports whether a snapshot is being sent to a member, or was sent so recently that the member may still
+// need the log entries after it. It allows as much time for that as the transfer took. Nodes do not call it,
+// because package catchup follows the progress of each member.
+func (s *SnapshotStore) Sending() bool { return s.transfer.active() }
+
+// transfers keeps track of the snapshots that are being read.
+type transfers struct {
+	mu    sync.Mutex
+	open  int
+	until time.Time // when the last member should have caught up
+}
+
+// begin starts a transfer, which lasts until the caller calls end.
+func (t *transfers) begin() (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.open++
+	began := time.Now()
+	return sync.OnceFunc(func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.open--
+		now := time.Now()
+		if until := now.Add(now.Sub(began)); until.After(t.until) {
+			t.until = until
+		}
+	})
+}
+
+func (t *transfers) active() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.open > 0 || time.Now().Before(t.until)
+}
+
+// The data of a received snapshot, in its directory. The files are unpacked as they arrive, and become those of the new
+// table, so that the node needs space for only one copy.
+const (
+	unpackedDir  = "files"
+	checksumFile = "checksum" // of the body that the files come from
+	stateFile    = "state"    // the whole body; earlier releases wrote it instead of the other two
+)
+
+// unpacker unpacks the body that is written to it.
+type unpacker struct {
+	*io.PipeWriter
+	done chan struct{}
+	err  error // valid after done is closed
+}
+
+// startUnpacker returns an unpacker for the directory of a snapshot. The caller must call finish.
+func (f files) startUnpacker(dir string) *unpacker {
+	r, w := io.Pipe()
+	u := &unpacker{PipeWriter: w, done: make(chan struct{})}
+	go func() {
+		defer close(u.done)
+		u.err = f.unpackReceived(r, dir)
+		r.CloseWithError(u.err)
+	}()
+	return u
+}
+
+// finish ends the body. The files are complete and durable if it returns nil.
+func (u *unpacker) finish() error {
+	_ = u.Close() // It cannot fail.
+	<-u.done
+	return u.err
+}
+
+func (f files) unpackReceived(r io.Reader, dir string) error {
+	var tail lastBytes
+	if err := f.unpack(io.TeeReader(r, &tail), f.PathJoin(dir, unpackedDir)); err != nil {
+		return err
+	}
+	if err := checkStreamEnd(r); err != nil {
+		return err
+	}
+	return f.writeSynced(f.PathJoin(dir, checksumFile), tail)
+}
+
+// lastBytes keeps the end of a body, which is its checksum.
+type lastBytes []byte
+
+func (l *lastBytes) Write(p []byte) (int, error) {
+	b := append(*l, p[max(0, len(p)-sumSize):]...)
+	*l = append(b[:0], b[max(0, len(b)-sumSize):]...)
+	return len(p), nil
+}
+
+// findReceived looks for received data in a snapshot's directory. It returns unpackedDir, stateFile, or "".
+func (f files) findReceived(dir string) (string, error) {
+	for _, name := range []string{unpackedDir, stateFile} {
+		if exists, err := f.exists(f.PathJoin(dir, name)); exists || err != nil {
+			return name, err
+		}
+	}
+	return "", nil
+}
+
+// openReceived returns the received data of a snapshot as a stream, with the checksum that it arrived with.
+func (s *SnapshotStore) openReceived(snap snapshot) (*stream, error) {
+	path := s.files.PathJoin(s.dir(snap.ID), snap.received)
+	if snap.received == stateFile {
+		file, err := s.files.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		return &stream{
+			Reader: io.MultiReader(bytes.NewReader(snap.label().encode()), io.LimitReader(file, snap.StateBytes)),
+			size:   int64(labelSize) + snap.StateBytes,
+			close:  file.Close,
+		}, nil
+	}
+	sum, err := s.files.read(s.files.PathJoin(s.dir(snap.ID), checksumFile))
+	if err != nil {
+		return nil, err
+	}
+	st, err := newStream(s.files, snap.label(), path, func() error { return nil })
+	if err != nil {
+		return nil, err
+	}
+	st.Reader = io.MultiReader(io.LimitReader(st.Reader, st.size-sumSize), bytes.NewReader(sum))
+	return st, nil
+}
+
+// receivedFiles returns the directory into which the stream labeled l was unpacked. It returns "" for any other stream.
+func (s *SnapshotStore) receivedFiles(l label) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, snap := range s.list {
+		if snap.received == unpackedDir && snap.label() == l {
+			return s.files.PathJoin(s.dir(snap.ID), unpackedDir)
+		}
+	}
+	return ""
+}
+
+// linkTable durably creates the directory to with the files of the table in from, which stays as it is. It links the
+// large files, which Pebble never changes.
+func (f files) linkTable(from, to string) error {
+	list, err := f.listFiles(from)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.RemoveAll(to), f.MkdirAll(to, 0o700)); err != nil {
+		return fmt.Errorf("creating %s: %w", to, err)
+	}
+	for _, file := range list {
+		create := vfs.Copy
+		if strings.HasSuffix(file.name, ".sst") {
+			create = vfs.LinkOrCopy
+		}
+		if err := create(f.FS, f.PathJoin(from, file.name), f.PathJoin(to, file.name)); err != nil {
+			return fmt.Errorf("adding %s to %s: %w", file.name, to, err)
+		}
+	}
+	return f.syncDir(to)
+}
+
+// removeReceived removes the received data that the table on disk already contains.
+func (s *SnapshotStore) removeReceived(applied uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.list {
+		snap := &s.list[i]
+		if snap.received == "" || snap.Index > applied {
+			continue
+		}
+		for _, name := range []string{snap.received, checksumFile} {
+			if err := s.files.RemoveAll(s.files.PathJoin(s.dir(snap.ID), name)); err != nil {
+				s.log.Warn("could not remove the data of a restored snapshot", "id", snap.ID, "error", err)
+			}
+		}
+		snap.received = ""
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/lab/faultfs"
 )
 
@@ -119,5 +120,43 @@ func TestLookUpThatFails(t *testing.T) {
 	}
 	if failed == 0 {
 		t.Error("no lookup failed, though no file could be read")
+	}
+}
+
+func TestCommitAfterPanic(t *testing.T) {
+	dir, err := Open(t.TempDir(), Options{Fatal: func(err error) { t.Error(err) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	func() {
+		defer func() { _ = recover() }()
+		tx := dir.Table().Begin()
+		tx.PutCounts("acme", fsm.Counts{Keys: 1})
+		tx.putValues = append(tx.putValues, nil)
+		t.Errorf("Commit returned %v, want a panic", tx.Commit(1, 1))
+	}()
+	if err := dir.Table().Begin().Commit(1, 1); err != nil {
+		t.Fatal(err)
+	}
+	if counts, err := dir.Table().Begin().Counts("acme"); err != nil || counts != (fsm.Counts{}) {
+		t.Errorf("got %+v, %v; want nothing of the failed commit", counts, err)
+	}
+}
+
+type tenMiBFree struct{ vfs.FS }
+
+func (tenMiBFree) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: 10 << 20, TotalBytes: 256 << 20}, nil
+}
+
+func TestConcurrentWritesDoNotShareSpace(t *testing.T) {
+	b := &ballast{files: files{FS: tenMiBFree{vfs.NewMem()}}}
+	done := b.claim(8 << 20)
+	if b.makeRoom(2<<20, 0) {
+		t.Error("a write can take the room of a segment that is being allocated")
+	}
+	if done(); !b.makeRoom(2<<20, 0) {
+		t.Error("the claim outlasts its write")
 	}
 }

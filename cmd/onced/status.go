@@ -15,6 +15,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/doctor"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/reports"
 )
@@ -400,4 +401,103 @@ func yesNo(b bool) string {
 		return "yes"
 	}
 	return "no"
+}
+
+// printEncryption prints the state of each encryption key, unless the cluster has none.
+func (r *statusReport) printEncryption(w io.Writer) {
+	e := r.Encryption
+	if e == nil {
+		return
+	}
+	switch {
+	case e.Key == "":
+		fmt.Fprintln(w, "\nencryption at rest: NOT ON YET")
+	case e.Complete:
+		fmt.Fprintln(w, "\nencryption at rest: on, and all files of the nodes have the current key")
+	default:
+		fmt.Fprintln(w, "\nencryption at rest: on, but some nodes may still have older files")
+	}
+	t := cli.NewTable(w)
+	for _, key := range e.Keys {
+		for i, line := range strings.Split(e.Describe(key), "; ") {
+			name := ""
+			if i == 0 {
+				name = cmp.Or(cli.Printable(key.ID), "plain data")
+			}
+			fmt.Fprintf(t, "  %s\t%s\n", name, cli.OneLine(line))
+		}
+	}
+	t.Flush()
+	if e.Waiting != "" {
+		fmt.Fprintln(w, cli.OneLine(e.Waiting))
+	}
+}
+
+// printReports prints the routes that only observe, and the requests that match no route.
+func (r *statusReport) printReports(w io.Writer) {
+	if len(r.Observing) > 0 {
+		fmt.Fprint(w, "\nThese routes only observe (mode: observe or emergency), so duplicates reach the service. Their requests in the last 24 hours:\n\n")
+		t := cli.NewTable(w)
+		fmt.Fprintln(t, "FIRST\tWOULD REPLAY\tSTILL RUNNING\tUNKNOWN\tWOULD REFUSE\tGUARD WOULD REFUSE\tNOT RECORDED\tROUTE")
+		for _, route := range r.Observing {
+			count := func(result reports.ObservedResult) (n uint64) {
+				for _, o := range r.Observed {
+					if o.Route == route && o.Result == result {
+						n += o.Count
+					}
+				}
+				return n
+			}
+			fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n", count(reports.ObservedFirst), count(reports.ObservedReplayed), count(reports.ObservedRunning),
+				count(reports.ObservedUnknown), count(reports.ObservedRefused), count(reports.ObservedGuarded), count(reports.ObservedUnrecorded), cli.Printable(route))
+		}
+		t.Flush()
+		for _, o := range r.Observed {
+			if o.Result == reports.ObservedUnrecorded && o.Count > 0 {
+				fmt.Fprintln(w, "\nBefore you protect a route with unrecorded requests, run onced gap start; see docs/rollout.md#sell-without-a-majority.")
+				break
+			}
+		}
+	}
+	if len(r.Unmatched) > 0 {
+		fmt.Fprint(w, "\nIn the last 24 hours, these requests had an Idempotency-Key, but matched no route, so nothing protected them:\n\n")
+		t := cli.NewTable(w)
+		fmt.Fprintln(t, "COUNT\tREQUEST")
+		for _, u := range r.Unmatched {
+			fmt.Fprintf(t, "%d\t%s\n", u.Count, cli.Printable(u.Request))
+		}
+		t.Flush()
+	}
+}
+
+// printTrust prints which secrets or authorities the members accept.
+func (r *statusReport) printTrust(w io.Writer) {
+	s, ok := doctor.SummarizeTrust(r.Members)
+	if !ok {
+		return
+	}
+	fmt.Fprintf(w, "\n%s: %s\n", s.Title, cli.OneLine(s.Text))
+	if s.Next != "" {
+		fmt.Fprintf(w, "to continue the rotation, %s\n", cli.OneLine(s.Next))
+	}
+}
+
+// printCertificates prints the certificates that the members use.
+func (r *statusReport) printCertificates(w io.Writer) error {
+	fmt.Fprintln(w)
+	t := cli.NewTable(w)
+	fmt.Fprintln(t, "NODE\tCERTIFICATE\tFINGERPRINT\tEXPIRES\tISSUER")
+	for _, m := range r.Members {
+		switch {
+		case m.Down():
+			fmt.Fprintf(t, "%s\tunknown\t-\t-\t-\n", m.ID)
+		case len(m.Certificates) == 0:
+			fmt.Fprintf(t, "%s\tnone\t-\t-\t-\n", m.ID)
+		}
+		for _, c := range m.Certificates {
+			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", m.ID, cli.Printable(c.Name), cmp.Or(cli.Printable(c.Fingerprint), "-"),
+				c.ExpiresAt.Time().Format(time.RFC3339), cmp.Or(cli.Printable(c.Issuer), "-"))
+		}
+	}
+	return t.Flush()
 }

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
@@ -17,6 +19,7 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/terminal"
+	"github.com/onced/onced/internal/usertext"
 )
 
 type verifyCommand struct {
@@ -197,3 +200,66 @@ func (r *verifyReport) end() (err error) {
 		english.Plural(n[verify.Error], "error", ""), english.Plural(n[verify.Warning], "warning", ""), n[verify.Skipped])
 	return cmp.Or(err, verifyExit[r.Level])
 }
+
+// sample returns the request that the flags describe.
+func (c *verifyCommand) sample() (s verify.Sample, err error) {
+	s = verify.Sample{Method: strings.ToUpper(strings.TrimSpace(c.Request)), URL: c.URL}
+	if s.Header, err = readHeaders(c.Header); err != nil {
+		return s, fmt.Errorf("--header: %w", err)
+	}
+	parts, contentType := c.Data, "application/x-www-form-urlencoded"
+	if c.JSON != "" {
+		parts, contentType = []string{c.JSON}, "application/json"
+	}
+	if len(parts) > 0 && s.Header["Content-Type"] == nil {
+		s.Header.Set("Content-Type", contentType)
+	}
+	for i, part := range parts {
+		if path, ok := strings.CutPrefix(part, "@"); ok {
+			body, err := cli.ReadBodyFile(path, s.Header)
+			if err != nil {
+				return s, fmt.Errorf("the sample's body: %w", err)
+			}
+			parts[i] = string(body)
+		}
+	}
+	s.Body = strings.Join(parts, "&")
+	return s, nil
+}
+
+// readHeaders parses headers as curl takes them. Its errors do not contain values, which can be credentials.
+func readHeaders(flags []string) (http.Header, error) {
+	h := http.Header{}
+	for _, flag := range flags {
+		lines := strings.Split(strings.TrimSpace(flag), "\n")
+		path, isFile := strings.CutPrefix(flag, "@")
+		if isFile {
+			text, err := usertext.Read(path)
+			if err != nil {
+				return nil, err
+			}
+			if len(text) > maxHeaderFile {
+				return nil, fmt.Errorf("%s is larger than the limit of %d bytes", path, maxHeaderFile)
+			}
+			lines = usertext.Lines(text)
+		}
+		for i, line := range lines {
+			name, value, ok := strings.Cut(line, ":")
+			switch value = strings.TrimSpace(value); {
+			case line == "":
+			case ok && httpguts.ValidHeaderFieldName(name) && httpguts.ValidHeaderFieldValue(value):
+				h.Add(name, value)
+			case isFile:
+				return nil, fmt.Errorf("%s:%d: %w", path, i+1, errInvalidHeader)
+			default:
+				return nil, errInvalidHeader
+			}
+		}
+	}
+	return h, nil
+}
+
+// maxHeaderFile is far more than a gateway accepts, in bytes.
+const maxHeaderFile = 1 << 20
+
+var errInvalidHeader = errors.New("invalid header: expected NAME: VALUE, such as 'X-Account: test-1'")

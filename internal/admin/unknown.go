@@ -2,9 +2,17 @@ package admin
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"regexp"
 	"slices"
+	"strings"
+	"time"
+	"unicode"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file describes a record that stays unknown, so that the status, the commands, and notifications agree.
@@ -56,3 +64,163 @@ func Disagreement(answer onced.OrderStatus) string {
 // UnconfirmedAdvice says what to do about one of admin.UnconfirmedOrders.
 const UnconfirmedAdvice = "the order is paid, but the rest of its handler may not have run: check the order in your service, " +
 	"and complete or refund it there; do not delete the key or allow another payment"
+
+const (
+	pause     = 10 * time.Minute // without a key, after which a new group begins
+	maxGroups = 20               // apart from the one for the remaining keys
+	maxKinds  = 10_000           // limits the memory if each key has its own reason
+)
+
+// address matches the parts of an error that differ between the connections to one service.
+var address = regexp.MustCompile(`\d+(\.\d+){3}(:\d+)?` + // IPv4
+	`|\[[\w:.%]+\]:\d+|[\da-f:]*::[\da-f:.]*\d[\da-f]*|([\da-f]+:){7}[\da-f:]+` + // IPv6
+	`|(localhost|[\w.-]+[.-][\w-]+):\d+|[\w-]+:\d{4,5}\b` + // a host with its port, but not "status:502"
+	`|\bport=\d+|\b0x[\da-f]{9,}`) // Python also prints the memory address of a connection.
+
+// withoutAddresses replaces the addresses in a reason. The pattern is slow, so it gets only the words that have a digit.
+func withoutAddresses(reason string) string {
+	words := strings.Split(reason, " ")
+	previous := ""
+	for i, word := range words {
+		switch {
+		case !strings.ContainsFunc(word, unicode.IsDigit):
+		case previous == "port", previous == "ID": // as in the "stream ID 7" of HTTP/2
+			words[i] = "*"
+		default:
+			words[i] = address.ReplaceAllString(word, "*")
+		}
+		previous = word
+	}
+	return strings.Join(words, " ")
+}
+
+// MayBeOlder reports whether an operation can be older than its record, as after an import or a gap.
+func MayBeOlder(r onced.Record) bool {
+	return r.Imported || r.GapQuietAt != 0 || r.UnknownReason == stored.LostStep
+}
+
+// HasLookup reports whether a client of the cluster looks a record up in the background.
+func HasLookup(r onced.Record) bool { return r.Lookup != nil && r.Lookup.Name != "" }
+
+// kind is what the keys of a group have in common. Nodes and commands of different releases must agree on its digest.
+type kind struct {
+	route, reason string
+	routeDigest   string // tells services apart
+	lookup        bool
+	unfinished    bool
+}
+
+func kindOf(r onced.Record) kind {
+	reason := withoutAddresses(r.UnknownReason)
+	if r.Step != nil {
+		reason = fmt.Sprintf("step %q: %s", r.Step.Name, reason)
+	}
+	if MayBeOlder(r) {
+		reason += " (can be older, because of an import or a gap)"
+	}
+	return kind{r.Route, reason, r.RouteDigest, HasLookup(r), r.Unfinished || r.Operation != nil}
+}
+
+func (k kind) digest() string {
+	return fmt.Sprintf("%.4x", sha256.Sum256(fmt.Append(nil, k)))
+}
+
+// span counts keys, and has the limits of their times.
+type span struct {
+	count       int
+	first, last onced.Instant // of their first use
+	unknownBy   onced.Instant // when the last outcome became unknown
+}
+
+func (s span) join(other span) span {
+	if s.count == 0 {
+		return other
+	}
+	return span{s.count + other.count, min(s.first, other.first), max(s.last, other.last), max(s.unknownBy, other.unknownBy)}
+}
+
+// UnknownGroups sorts records into groups by route, reason, and time, without keeping them. It goes by the first use of a key, because
+// a retry, a lookup, or a late report can move the time at which its outcome became unknown. The zero value is ready to use.
+type UnknownGroups struct {
+	kinds  map[kind]map[time.Duration]span // by periods that are too short to contain a pause
+	others span
+}
+
+// Add counts a record. The order of the records does not matter.
+func (g *UnknownGroups) Add(r onced.Record) {
+	k := kindOf(r)
+	one := span{1, r.CreatedAt, r.CreatedAt, r.UnknownSince()}
+	if g.kinds == nil {
+		g.kinds = map[kind]map[time.Duration]span{}
+	}
+	if g.kinds[k] == nil {
+		if len(g.kinds) == maxKinds {
+			g.others = g.others.join(one)
+			return
+		}
+		g.kinds[k] = map[time.Duration]span{}
+	}
+	period := r.CreatedAt.Sub(0).Truncate(pause)
+	g.kinds[k][period] = g.kinds[k][period].join(one)
+}
+
+// List returns the groups, the largest first. If there are too many, a last one without an ID counts the remaining keys.
+func (g *UnknownGroups) List() (groups []UnknownGroup) {
+	for k, periods := range g.kinds {
+		var s span
+		for _, period := range slices.Sorted(maps.Keys(periods)) {
+			s = s.join(periods[period])
+			if next, ok := periods[period+pause]; ok && next.first.Sub(s.last) < pause {
+				continue
+			}
+			id := GroupSelector{k.digest(), s}.String()
+			groups = append(groups, UnknownGroup{ID: id, Route: k.route, Reason: k.reason, Count: s.count, First: s.first, Last: s.last})
+			s = span{}
+		}
+	}
+	slices.SortFunc(groups, func(a, b UnknownGroup) int {
+		return cmp.Or(b.Count-a.Count, cmp.Compare(a.First, b.First), cmp.Compare(a.ID, b.ID))
+	})
+	if len(groups) <= maxGroups {
+		return groups
+	}
+	rest := g.others
+	for _, small := range groups[maxGroups:] {
+		rest = rest.join(span{small.Count, small.First, small.Last, 0})
+	}
+	return append(groups[:maxGroups], UnknownGroup{Reason: "(all others)", Count: rest.count, First: rest.first, Last: rest.last})
+}
+
+// GroupSelector is the ID of a group. It contains the group's limits, so it stays valid while keys are settled, and never selects
+// a key that became unknown later. It needs no quotes in a shell. The zero value selects all records.
+type GroupSelector struct {
+	digest string
+	span
+}
+
+// The digest comes last, so that an ID is invalid if its end is cut off.
+const idFormat = "%x-%x-%x-%8s"
+
+// String returns the ID.
+func (s GroupSelector) String() string {
+	return fmt.Sprintf(idFormat, s.first, s.last-s.first, s.unknownBy-s.last, s.digest)
+}
+
+// UnmarshalText reads an ID.
+func (s *GroupSelector) UnmarshalText(text []byte) error {
+	_, err := fmt.Sscanf(string(text), idFormat, &s.first, &s.last, &s.unknownBy, &s.digest)
+	s.last += s.first
+	s.unknownBy += s.last
+	if err != nil || s.String() != string(text) {
+		return fmt.Errorf("%.60q is not the ID of a group; copy it from onced status", text)
+	}
+	return nil
+}
+
+// Selects reports whether an unknown record belongs to the group.
+func (s GroupSelector) Selects(r onced.Record) bool {
+	if s.digest == "" {
+		return true
+	}
+	return s.first <= r.CreatedAt && r.CreatedAt <= s.last && r.UnknownSince() <= s.unknownBy && kindOf(r).digest() == s.digest
+}

@@ -3,9 +3,12 @@ package logs
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/onced/onced"
@@ -144,4 +147,80 @@ func AuditScope(id onced.ID) slog.Attr {
 		return slog.String("key_digest", id.Digest())
 	}
 	return slog.String("scope", id.Scope)
+}
+
+// otherSources is the name under which a full throttle reports all further sources.
+const otherSources = "others"
+
+// throttle admits a number of events for each source in a window, which begins with its first event.
+type throttle struct {
+	perSource   int
+	sources     int                            // how many it remembers
+	admitOthers bool                           // admit all events of further sources, instead of none
+	report      func(source string, count int) // receives what a window has suppressed; nil = nothing does
+
+	mu     sync.Mutex
+	events map[string]int // by source; nil between windows
+	others int
+	timer  *time.Timer
+}
+
+// admit counts an event, and reports whether to log it.
+func (t *throttle) admit(source string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.events == nil {
+		t.events, t.timer = map[string]int{}, time.AfterFunc(window, t.end)
+	}
+	if t.events[source] == 0 && len(t.events) == t.sources {
+		t.others++
+		return t.admitOthers
+	}
+	t.events[source]++
+	return t.events[source] <= t.perSource
+}
+
+// end ends the window.
+func (t *throttle) end() {
+	t.mu.Lock()
+	events, others := t.events, t.others
+	if t.events, t.others = nil, 0; events != nil {
+		t.timer.Stop()
+	}
+	t.mu.Unlock()
+	if t.report == nil {
+		return
+	}
+	for _, source := range slices.Sorted(maps.Keys(events)) {
+		if suppressed := events[source] - t.perSource; suppressed > 0 {
+			t.report(source, suppressed)
+		}
+	}
+	if others > 0 {
+		t.report(otherSources, others)
+	}
+}
+
+// ConsoleCall is the kind of a call that the console passes to the API. It travels in the context, so that no header can
+// claim it.
+type ConsoleCall int
+
+// The kinds of calls.
+const (
+	NotConsole ConsoleCall = iota
+	ConsolePage
+	ConsoleSignIn
+)
+
+type consoleKey struct{}
+
+// WithConsoleCall marks a context as that of a call from the console.
+func WithConsoleCall(ctx context.Context, kind ConsoleCall) context.Context {
+	return context.WithValue(ctx, consoleKey{}, kind)
+}
+
+// ConsoleCallOf returns the mark of WithConsoleCall.
+func ConsoleCallOf(ctx context.Context) ConsoleCall {
+	kind, _ := ctx.Value(consoleKey{}).(ConsoleCall)
+	return kind
 }

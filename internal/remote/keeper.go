@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -252,4 +253,100 @@ func (c *Client) tenantOf(name string) (string, error) {
 		return c.Tenant, nil
 	}
 	return name, onced.CheckTenant(name)
+}
+
+const (
+	// cancelTimeout limits a cancel. It is longer than the default lease, after which a cancel is no longer needed.
+	cancelTimeout = time.Minute
+	// maxCancels limits the cancels that run at the same time.
+	maxCancels = 1024
+)
+
+// cancelInBackground cancels an owner that may have a reservation that the caller does not know about.
+func (c *Client) cancelInBackground(id onced.ID, owner string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed || c.cancels >= maxCancels {
+		c.Logger.Warn("client: too many failed reserves to cancel, or the client is closed; a reservation can remain until its lease expires", "tenant", id.Tenant, "owner", owner, "running_cancels", c.cancels)
+		return
+	}
+	c.cancels++
+	go c.cancel(id, owner)
+}
+
+func (c *Client) cancel(id onced.ID, owner string) {
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.cancels--
+		if c.closed && c.cancels == 0 {
+			close(c.done)
+		}
+	}()
+	ctx, stop := context.WithTimeout(c.cancelsCtx, cancelTimeout)
+	defer stop()
+	q := newPost(id, "release", wire.EncodeRelease(onced.ReleaseRequest{Owner: owner}))
+	q.unlimited = true
+	if _, err := c.do(ctx, q); err != nil {
+		c.Logger.Warn("client: could not cancel a failed reserve; a reservation can remain until its lease expires", "tenant", id.Tenant, "owner", owner, "error", err)
+	}
+}
+
+var _ onced.Guards = (*Client)(nil)
+
+// Allow implements onced.Guards. It needs the role operator.
+func (c *Client) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	if err != nil {
+		return onced.Record{}, err
+	}
+	q := newPost(id, "allow", wire.EncodeAllow(r))
+	q.op = "" // Batches do not have this call.
+	return c.doRecord(ctx, q)
+}
+
+var _ onced.Lookups = (*Client)(nil)
+
+// Questions implements onced.Lookups. The Client's token determines whose records are searched.
+func (c *Client) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.QuestionsResult, error) {
+	tenant, err := c.tenantOf(r.Tenant)
+	if err == nil {
+		err = r.Validate()
+	}
+	if err != nil {
+		return onced.QuestionsResult{}, err
+	}
+	q := &request{method: http.MethodPost, path: "/v1/lookups", tenant: tenant, body: wire.EncodeQuestions(r)}
+	return doAndDecode(ctx, c, q, wire.DecodeQuestionsResult)
+}
+
+// Answer implements onced.Lookups.
+func (c *Client) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	if err != nil {
+		return onced.Record{}, err
+	}
+	q := newPost(id, "answer", wire.EncodeAnswer(r))
+	q.op = ""
+	return c.doRecord(ctx, q)
+}
+
+// markByLookup says that a lookup has caused the call, if it has. A batch cannot carry the header.
+func (r *request) markByLookup(byLookup bool) {
+	if byLookup {
+		r.byLookup, r.op = true, ""
+	}
+}
+
+var unknownField = regexp.MustCompile(`"(lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown`)
+
+// explainOldNode replaces the error of a node that does not know a field of a reserve, which would blame the request.
+func explainOldNode(err error) error {
+	if onced.CodeOf(err) != onced.CodeInvalidRequest {
+		return err
+	}
+	if unknown := unknownField.FindString(onced.AsProblem(err).Detail); unknown != "" {
+		return protect.NodeTooOld(unknown)
+	}
+	return err
 }

@@ -1,6 +1,10 @@
 package reports
 
-import "context"
+import (
+	"context"
+
+	"github.com/onced/onced"
+)
 
 // Reporter receives what gateways and middleware have counted, for onced status, the console, and the metrics.
 type Reporter interface {
@@ -79,3 +83,16 @@ type Warning struct {
 
 // HintWarning is the prefix of hints that warn that an operation can run twice.
 const HintWarning = "warning: "
+
+// ResultOf returns the result of an observed request whose reserve has failed with err.
+func ResultOf(err error) ObservedResult {
+	switch onced.CodeOf(err) {
+	case onced.CodeRequestInProgress:
+		return ObservedRunning
+	case onced.CodeOutcomeUnknown:
+		return ObservedUnknown
+	case onced.CodeConflict, onced.CodeKeyExpired:
+		return ObservedRefused
+	}
+	return ObservedUnrecorded
+}

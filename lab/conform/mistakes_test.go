@@ -94,7 +94,7 @@ func changedPHP(t *testing.T, changes ...string) []string {
 
 // plantedMistakes has code to insert into the Go client. The variable MISTAKE selects one, so that one build is enough.
 var plantedMistakes = []struct{ file, before, code string }{
-	{"member.go", "	if limit := b.lane.client.MaxResponseBytes", `
+	{"batch.go", "	if limit := b.lane.client.MaxResponseBytes", `
 		for _, other := range b.results {
 			if other.Status == result.Status && m.r.op == "reserve" {
 				if planted("swapped grants") && other.Status == 201 || planted("swapped replays") && other.Status == 200 {
@@ -102,7 +102,7 @@ var plantedMistakes = []struct{ file, before, code string }{
 				}
 			}
 		}`},
-	{"member.go", "		f.problem = &p", `
+	{"batch.go", "		f.problem = &p", `
 		if planted("new owner") {
 			m.r.body = withNewOwner(m.r.body)
 		}
@@ -118,7 +118,7 @@ var plantedMistakes = []struct{ file, before, code string }{
 				calls[i].ID.Tenant = "a"
 			}
 		}`},
-	{"combine.go", "	if timeout < minCombinedTimeout", `
+	{"batch.go", "	if timeout < minCombinedTimeout", `
 		if planted("no batches") {
 			return nil
 		}`},

@@ -109,7 +109,7 @@ var bugs = []bug{{
 	scenario: "client lookup", broken: "says that it was not executed",
 }, {
 	name: "an attempt that was taken over starts another step",
-	file: "fsm/stepreserve.go", old: " || op.Token != r.Step.Token", new: "",
+	file: "fsm/steps.go", old: " || op.Token != r.Step.Token", new: "",
 	scenario: "steps", broken: "an attempt that was taken over",
 }, {
 	name: "a guard ignores an unknown record",
@@ -121,36 +121,36 @@ var bugs = []bug{{
 	scenario: "order steps", broken: twoKeys,
 }, {
 	name: "an idle operation can continue after it has lost its guard",
-	file: "fsm/guardmembers.go", old: "if !m.idle {", new: "if !m.idle || !m.row.hasSteps() {",
+	file: "fsm/guard.go", old: "if !m.idle {", new: "if !m.idle || !m.row.hasSteps() {",
 	scenario: "order steps", broken: overlap,
 }, {
 	name: "a payment asks before it has taken the order",
-	file: "fsm/orderquestion.go", old: "	if q := order.question; q.isOpen(x.now) && q.token == r.Pays.Token && q.key == r.id {",
+	file: "fsm/order.go", old: "	if q := order.question; q.isOpen(x.now) && q.token == r.Pays.Token && q.key == r.id {",
 	new:      "	if q := (orderQuestion{askedAt: x.now}); answer != \"\" {",
 	scenario: "pays", broken: paidTwice,
 }, {
 	name: "the answer about an order counts although a late holder has ended since its question",
-	file: "fsm/orderquestion.go", old: "if order.question.isOpen(x.now) {", new: "if false {",
+	file: "fsm/order.go", old: "if order.question.isOpen(x.now) {", new: "if false {",
 	scenario: "pays", broken: paidTwice,
 }, {
 	name: "the shop's own table frees an order",
-	file: "fsm/orderanswer.go", old: "p.proof && r.subject().Pays.Proof", new: "true",
+	file: "fsm/order.go", old: "p.proof && r.subject().Pays.Proof", new: "true",
 	scenario: "pays without proof", broken: paidTwice,
 }, {
 	name: "an order counts as unpaid before the gap is quiet",
-	file: "fsm/orderanswer.go", old: "case p.askedAt < p.quietAt:", new: "case false:",
+	file: "fsm/order.go", old: "case p.askedAt < p.quietAt:", new: "case false:",
 	scenario: "pays restore", broken: paidTwice,
 }, {
 	name: "a frozen attempt continues beside its resume",
-	file: "fsm/stepreserve.go", old: "op.Token != r.Step.Token || ", new: "",
+	file: "fsm/steps.go", old: "op.Token != r.Step.Token || ", new: "",
 	scenario: "pays race", broken: notFenced,
 }, {
 	name: "a resume pays without asking about the order",
-	file: "fsm/paystep.go", old: "case !n.Resumed && !op.LeaseExpired(x.now):", new: "case true:",
+	file: "fsm/named.go", old: "case !n.Resumed && !op.LeaseExpired(x.now):", new: "case true:",
 	scenario: "pays resume", broken: paidTwice,
 }, {
 	name: "a payment is canceled before its interrupted step is looked up",
-	file: "fsm/stepreserve.go", old: "	steps := slices.Clone(r.parent.row.Extra.Steps)",
+	file: "fsm/steps.go", old: "	steps := slices.Clone(r.parent.row.Extra.Steps)",
 	new:      "	if r.Pays != nil && r.parent.row.named().Replaced {\n		return nil, OutcomeCanceledForKey, nil\n	}\n	steps := slices.Clone(r.parent.row.Extra.Steps)",
 	scenario: "pays resume", broken: notFinished,
 }}

@@ -1,8 +1,12 @@
 package keys
 
 import (
+	"context"
+
 	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/store"
 )
 
 // awaitsOrder reports whether a refusal of the payment's own key can end with the next question about its order.
@@ -30,4 +34,81 @@ func (k *Calls) logOverruledDecline(record *onced.Record, response *onced.Respon
 	}
 	k.log.Warn("an operation was declined, but its steps keep blocking new keys", "reason", reason,
 		"route", record.Route, "tenant", record.Tenant, "key_digest", record.Digest())
+}
+
+// This file lists and erases the refused payments that the rows of orders keep.
+
+// orderRows returns a page of the rows of orders. after is "" for the first one.
+func (k *Calls) orderRows(after onced.Key, limit int) (store.ListPage, error) {
+	id := fsm.OrderID(&onced.Subject{}) // All orders have the same tenant and scope.
+	id.Key = after
+	return k.table.List(store.ListQuery{Tenant: id.Tenant, Scope: &id.Scope, After: id, Limit: limit})
+}
+
+// ListRefusedPayments returns a page of the results of [fsm.Row.RefusedPayment] for all tenants. It uses only the Limit and
+// the Cursor of r.
+func (k *Calls) ListRefusedPayments(ctx context.Context, r onced.ListRequest) (result onced.ListResult, _ error) {
+	limit, err := checkPage("", true, r.Limit)
+	if err != nil {
+		return result, err
+	}
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
+	defer cancel()
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return result, Unavailable(err)
+	}
+	page, err := k.orderRows(onced.Key(r.Cursor), limit)
+	if err != nil {
+		k.node.Fail(err)
+		return result, Unavailable(err)
+	}
+	for _, order := range page.Rows {
+		if refused, ok := order.Row.RefusedPayment(); ok {
+			result.Records = append(result.Records, refused)
+		}
+	}
+	if page.More {
+		result.NextCursor = string(page.Next.Key)
+	}
+	return result, nil
+}
+
+// refusedPayments erases a page of the rows of orders.
+func (e *erasure) refusedPayments(after onced.ID) (onced.ID, error) {
+	page, err := e.k.orderRows(after.Key, erasePage)
+	for _, order := range page.Rows {
+		if refused, ok := order.Row.RefusedPayment(); ok && err == nil {
+			err = e.refusedPayment(order.ID, refused)
+		}
+	}
+	if !page.More {
+		page.Next = onced.ID{}
+	}
+	return page.Next, err
+}
+
+func (e *erasure) refusedPayment(order onced.ID, r onced.Record) error {
+	if selected, err := e.selectsPayment(r.ID, r.Subject, r.Subject.Labels[r.Subject.Pays.Label]); !selected || err != nil {
+		return err
+	}
+	own, err := e.k.table.Row(r.ID)
+	if e.selects(r.ID, r.Subject) && own.StateAt(e.k.table.Meta().Clock) == onced.StateAbsent {
+		e.count(r.Tenant, false, &e.result.Records)
+	}
+	e.next.AddRecord(order)
+	e.added(1, 0)
+	return err
+}
+
+// selectsPayment reports whether the request selects a key, or a record that pays the same order. order can be "".
+func (e *erasure) selectsPayment(id onced.ID, s *onced.Subject, order string) (selected bool, err error) {
+	if selected = e.selects(id, s); selected || order == "" {
+		return selected, nil
+	}
+	err = e.k.table.ListAll(store.ListQuery{Tenant: e.Tenant, Account: e.Account, LabelValue: order}, func(r store.ListRow) error {
+		other := r.Row.Labeled()
+		selected = selected || other.HasOrder() && other.HasLabel(other.Pays.Label, order) && e.selects(r.ID, other)
+		return nil
+	})
+	return selected, err
 }

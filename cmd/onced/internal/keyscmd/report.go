@@ -1,16 +1,28 @@
 package keyscmd
 
 import (
+	"cmp"
+	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
+	"net/http"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/importer"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/coding"
+	"github.com/onced/onced/internal/stored"
+	"github.com/onced/onced/internal/terminal"
 )
 
 // This file runs onced keys resolve --report. It reads the rows (reportrows.go), finds their records (reportmatch.go),
@@ -133,4 +145,452 @@ func (p *report) summary() string {
 		fmt.Fprintf(w, "%7d  %s\n", p.counts[line], line)
 	}
 	return w.String()
+}
+
+// This file decides what each row of a report says, and builds its response.
+
+// reportRow is a row whose operation has succeeded, or may have.
+type reportRow struct {
+	importer.ReportRow
+	id       string                    // the cells of --by
+	response *onced.Response           // nil unless it has succeeded
+	records  map[onced.ID]onced.Record // that it may mean
+}
+
+// describe returns the cells that the command has read, so that the operator can recognize the payment.
+func (row *reportRow) describe() (text string) {
+	for _, column := range slices.Sorted(maps.Keys(row.Cells)) {
+		text += fmt.Sprintf(" %s=%.80q", column, row.Cells[column])
+	}
+	return text
+}
+
+// columnValues contains the values of a repeated flag of the form COLUMN=VALUE.
+type columnValues map[string][]string
+
+func (v columnValues) columns() []string { return slices.Sorted(maps.Keys(v)) }
+
+// fitting returns how many of the columns have one of their values.
+func (v columnValues) fitting(row importer.ReportRow) (n int) {
+	for column, values := range v {
+		if slices.ContainsFunc(values, func(value string) bool { return strings.EqualFold(value, row.Cells[column]) }) {
+			n++
+		}
+	}
+	return n
+}
+
+// cells returns what a row has in the columns, each in a line.
+func (v columnValues) cells(row importer.ReportRow) string {
+	var cells []string
+	for _, column := range v.columns() {
+		cells = append(cells, onced.LabelValue(row.Cells[column]))
+	}
+	return strings.Join(cells, "\n")
+}
+
+// readRows reads the columns that the flags and the response name.
+func (p *report) readRows(template *onced.Response) (err error) {
+	var columns []string
+	parse := func(flags []string) columnValues {
+		values := columnValues{}
+		for _, text := range flags {
+			column, value, ok := strings.Cut(text, "=")
+			if !ok {
+				err = fmt.Errorf("%q is not of the form COLUMN=VALUE", text)
+			}
+			columns = append(columns, column)
+			values[column] = append(values[column], value)
+		}
+		return values
+	}
+	p.match, p.failed = parse(p.By), parse(p.Failed)
+	if !slices.Equal(p.Succeeded, []string{"all"}) {
+		p.succeeded = parse(p.Succeeded)
+	}
+	if err != nil {
+		return err
+	}
+	var needed []string
+	_, _ = fillResponse(template, func(column string) string { // This only collects the columns.
+		needed = append(needed, column)
+		return ""
+	})
+	file, err := importer.OpenFile(p.app.Ctx, p.Report, p.app.Stdin)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	columns = append(columns, needed...)
+	slices.Sort(columns)
+	rows, err := file.ReadReport(slices.Compact(columns))
+	if err != nil {
+		return err
+	}
+	return p.addRows(rows, template, needed)
+}
+
+// addRows keeps the rows that have not failed. needed has the columns of the template.
+func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, needed []string) (err error) {
+	for _, source := range rows {
+		row := &reportRow{ReportRow: source, id: p.match.cells(source), records: map[onced.ID]onced.Record{}}
+		succeeded := p.succeeded != nil && p.succeeded.fitting(source) == len(p.succeeded)
+		failed := p.failed.fitting(source) > 0
+		id := strings.ToLower(row.id)
+		row.Margin = row.Margin && !succeeded
+		succeeded = succeeded || p.succeeded == nil // --succeeded all
+		switch {
+		case row.Margin:
+			p.counts["rows are titles or totals"]++
+		case succeeded && failed:
+			return fmt.Errorf("line %d fits both --succeeded and --failed", row.Line)
+		case failed:
+			p.counts["rows have failed"]++
+			p.failedIDs[id] = true
+			continue
+		case succeeded && slices.ContainsFunc(needed, func(column string) bool { return row.Cells[column] == "" }):
+			return fmt.Errorf("line %d lacks one of %q for its response", row.Line, needed)
+		case succeeded:
+			p.counts["rows have succeeded"]++
+			row.response, err = fillResponse(template, func(column string) string { return row.Cells[column] })
+			if err != nil {
+				return fmt.Errorf("line %d: %w", row.Line, err)
+			}
+		default:
+			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", strings.ReplaceAll(p.succeeded.cells(source), "\n", ", "))]++
+		}
+		p.rows = append(p.rows, row)
+		p.byID[id] = append(p.byID[id], row)
+	}
+	if p.counts["rows have succeeded"] == 0 {
+		return fmt.Errorf("no row fits --succeeded; the file has these:\n%.300s", cmp.Or(p.summary(), "none"))
+	}
+	return nil
+}
+
+var (
+	placeholder         = regexp.MustCompile(`\{[^{}"\s][^{}"]*\}`)
+	stringOrPlaceholder = regexp.MustCompile(`"(\\.|[^"\\])*"|` + placeholder.String())
+)
+
+// fill replaces each {NAME} in a text.
+func fill(text string, value func(string) string) string {
+	return placeholder.ReplaceAllStringFunc(text, func(name string) string { return value(name[1 : len(name)-1]) })
+}
+
+// fillResponse returns the response for a row. In a JSON body, a cell is escaped inside of a string, and must be one
+// JSON value elsewhere.
+func fillResponse(template *onced.Response, cell func(string) string) (_ *onced.Response, err error) {
+	response, headers := *template, http.Header{}
+	response.Headers = slices.Clone(template.Headers)
+	for i, h := range template.Headers {
+		response.Headers[i].Value = fill(h.Value, cell)
+		headers.Add(h.Name, h.Value)
+	}
+	body := string(template.Body)
+	if !coding.IsJSON(headers) {
+		response.Body = []byte(fill(body, cell))
+		return &response, nil
+	}
+	response.Body = []byte(stringOrPlaceholder.ReplaceAllStringFunc(body, func(part string) string {
+		return fill(part, func(column string) string {
+			text := cell(column)
+			if part[0] == '"' {
+				quoted, _ := jsontext.AppendQuote(nil, text) // The reader has refused invalid UTF-8.
+				return string(quoted[1 : len(quoted)-1])
+			}
+			if !json.Valid([]byte(text)) {
+				err = fmt.Errorf("%.40q is not JSON; put %s in quotes, or set another Content-Type", text, part)
+			}
+			return text
+		})
+	}))
+	return &response, err
+}
+
+// sampleBody returns a body that is valid JSON if it will be once a report has filled it.
+func (c *keysResolve) sampleBody(body []byte) []byte {
+	if c.Report == "" {
+		return body
+	}
+	return placeholder.ReplaceAll(body, []byte("null"))
+}
+
+// This file finds the record that each row of a report means.
+
+// findRecords compares the rows with all records, because a row can belong to a key that is completed or not selected.
+func (p *report) findRecords(k cli.KeyClient) error {
+	bar, read := terminal.NewBar(p.app.Stderr), 0
+	bar.Begin("comparing", "keys")
+	defer bar.Finish()
+	request := onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit}
+	for more := true; more; more = request.Cursor != "" {
+		page, err := listReadable(p.app.Ctx, k, &request)
+		if err != nil {
+			return err
+		}
+		p.compare(page.Records)
+		request.Cursor = page.NextCursor
+		read += len(page.Records)
+		bar.Show(0, terminal.Thousands(read)+" keys") // The total is not known.
+	}
+	return nil
+}
+
+// compare adds records to the rows that may mean them, even in another letter case or as a number.
+func (p *report) compare(records []onced.Record) {
+	for _, r := range records {
+		for _, id := range append(p.ids(r, onced.LabelValue), p.ids(r, asNumber)...) {
+			id = strings.ToLower(id)
+			if p.failedIDs[id] {
+				p.declined[r.ID] = true
+			}
+			for _, row := range p.byID[id] {
+				row.records[r.ID] = r
+				p.named[r.ID] = true
+			}
+		}
+		if !p.named[r.ID] && p.mustList(r) {
+			p.unlisted = append(p.unlisted, r.ID)
+		}
+	}
+}
+
+// ids returns the IDs under which a report can list a record. An ID consists of the cells of --by, each normalized
+// by spell. The result is nil if the record lacks a label that --by needs.
+func (p *report) ids(r onced.Record, spell func(string) string) (ids []string) {
+	values := map[string]string{}
+	if r.Subject != nil && r.ErasedAt == 0 {
+		maps.Copy(values, r.Subject.Labels)
+	}
+	values["tenant"] = r.Tenant
+	for _, key := range slices.Compact([]string{string(r.Key), plainKey(r)}) {
+		values["key"] = key
+		var cells []string
+		complete := inScope(r, nil)
+		for _, column := range p.match.columns() {
+			cells = append(cells, spell(fill(p.match[column][0], func(name string) string {
+				complete = complete && values[name] != ""
+				return values[name]
+			})))
+		}
+		if complete {
+			ids = append(ids, strings.Join(cells, "\n"))
+		}
+	}
+	return ids
+}
+
+// plainKey returns the ID from which a gateway has derived a key, or else the key.
+func plainKey(r onced.Record) string {
+	texts, ok := stored.DerivedTexts(r.Key)
+	if !ok || !stored.NamesSource(r.Scope) {
+		return string(r.Key)
+	}
+	for i, text := range texts {
+		_ = json.Unmarshal([]byte(text), &texts[i]) // Only a string has quotes to remove.
+	}
+	return strings.Join(texts, " ")
+}
+
+// asNumber returns what a spreadsheet makes of a text. It drops padding and outer zeros, and keeps 15 digits.
+func asNumber(text string) string {
+	text = strings.TrimSpace(text)
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return text
+	}
+	if digits := strings.TrimLeft(text, "0"); len(digits) > 15 {
+		return digits[:15] + strings.Repeat("0", len(digits)-15)
+	}
+	return strconv.FormatFloat(n, 'f', -1, 64)
+}
+
+// assignRows gives the selected records their responses. It counts and prints the unmatched and the ambiguous rows.
+func (p *report) assignRows() {
+	selected := map[onced.Token]bool{}
+	for _, r := range p.selected {
+		selected[r.Token] = true
+	}
+	for _, row := range p.rows {
+		if len(row.records) == 0 && !row.Margin {
+			p.counts["rows are unmatched"]++
+			p.unmatched++
+			fmt.Fprintf(p.app.Stderr, "line %d matches no key:%s\n", row.Line, row.describe())
+		} else if problem := p.assign(row, selected); problem != "" {
+			p.counts["rows are ambiguous"]++
+			p.ambiguous++
+			fmt.Fprintf(p.app.Stderr, "line %d: %.80q %s\n", row.Line, row.id, problem)
+		}
+	}
+	p.happened = slices.DeleteFunc(slices.Clone(p.selected), func(r onced.Record) bool { return p.responses[r.ID] == nil })
+	p.counts["keys will be completed; check that your service has recorded their operations"] = len(p.happened)
+}
+
+// assign gives the response of a row to its record, or returns what is wrong with the row.
+func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
+	if row.response == nil {
+		return ""
+	}
+	for _, r := range row.records {
+		p.routes[r.Service+r.Route] = true
+		if !selected[r.Token] {
+			p.counts["keys of successful rows are not selected, and stay "+r.State.String()]++
+			continue
+		}
+		for _, other := range row.records {
+			if p.competes(r, other) {
+				return "is ambiguous; add a --by, or first settle this key: " + keyCommand("get", r.ID, "")
+			}
+		}
+		if !slices.Contains(p.ids(r, onced.LabelValue), row.id) {
+			return fmt.Sprintf("is spelled differently in the key %q", r.Key)
+		}
+		if earlier, ok := p.responses[r.ID]; ok && !earlier.Equal(row.response) {
+			p.responses[r.ID] = nil
+			return "has succeeded twice; exclude refunds with another --succeeded, or keep the row that retries should receive"
+		}
+		p.responses[r.ID] = row.response
+	}
+	return ""
+}
+
+// competes reports whether a successful row that fits the selected record r can belong to the other record instead.
+func (p *report) competes(r, other onced.Record) bool {
+	switch {
+	case other.ID == r.ID, other.Declined:
+		return false
+	case other.Key == r.Key: // With --scope, the operator has said which operation the report is about.
+		return inScope(other, p.Scope)
+	}
+	// Another route can ship or refund the same order. If it pays that order too, the two share a guard.
+	sharesGuard := slices.ContainsFunc(r.Subject.Guards(), func(g onced.Guard) bool {
+		return slices.Contains(other.Subject.Guards(), g)
+	})
+	anyRoute := p.Route == "" && p.Group == (groupFlag{})
+	return sharesGuard || anyRoute || other.Route == r.Route
+}
+
+// This file finds out for which time a report proves that an operation without a row did not run. That time lies between
+// two successes that the report has, because an export can lack its oldest or newest rows, whatever --covers says. A report
+// that lacks a success proves nothing, because it is filtered or cut off.
+
+// never is later than every other time.
+const never = onced.Instant(math.MaxInt64)
+
+// evidence is what the successes that onced has seen say about a report.
+type evidence struct {
+	start   onced.Instant // when the report's first success had ended, or never
+	end     onced.Instant // when its last success began, or 0
+	missing []onced.ID    // successes that it lacks
+}
+
+// doubt returns why the report does not prove that an operation did not run between two times, or "".
+func (e evidence) doubt(began, ended onced.Instant) string {
+	switch {
+	case len(e.missing) > 0:
+		return "the report seems incomplete"
+	case began < e.start:
+		return "the report has no success from before they began"
+	case ended > e.end:
+		return "the report has no success that began after they could last run"
+	}
+	return ""
+}
+
+// datedRow is a successful row with one of its records. The operation of the row happened between began and ended.
+type datedRow struct {
+	id           onced.ID
+	began, ended onced.Instant
+}
+
+// isComparable reports whether a record is a completed operation of the same kind as the selected ones.
+func (p *report) isComparable(r onced.Record) bool {
+	if len(p.selected) == 0 || r.State != onced.StateCompleted || r.Declined || admin.MayBeOlder(r) {
+		return false
+	}
+	return routeOf(r) == routeOf(p.selected[0]) && p.selectsName(r)
+}
+
+// mustList reports whether the report must have a row for a record if its response is a success.
+func (p *report) mustList(r onced.Record) bool {
+	if !p.isComparable(r) {
+		return false
+	}
+	isCovered := p.start <= r.CreatedAt && r.CompletedAt <= p.end
+	sameTenant := p.AllTenants || r.Tenant == p.selected[0].Tenant
+	return isCovered && sameTenant
+}
+
+// datedRows returns the successful rows whose time is known.
+func (p *report) datedRows() (dated []datedRow) {
+	for _, row := range p.rows {
+		if row.response == nil {
+			continue
+		}
+		// A row that names an order can belong to any key of that order.
+		began, ended := never, onced.Instant(0)
+		for _, r := range row.records {
+			began = min(began, r.CreatedAt)
+			ended = max(ended, cmp.Or(r.CompletedAt, never))
+		}
+		for _, r := range row.records {
+			// If a lookup or an operator has completed the key, its operation can be older than the record.
+			if p.isComparable(r) && r.Attempts == nil {
+				dated = append(dated, datedRow{r.ID, began, ended})
+			}
+		}
+	}
+	return dated
+}
+
+// findEvidence compares the report with the stored responses.
+func (p *report) findEvidence(k onced.Keeper) (e evidence, err error) {
+	// successOf returns the status of a record if it is a 2xx or 3xx and no decline, and otherwise 0.
+	successOf := func(id onced.ID) int {
+		if err != nil {
+			return 0
+		}
+		r, getErr := k.Get(p.app.Ctx, onced.GetRequest{ID: id})
+		if onced.CodeOf(getErr) != onced.CodeKeyNotFound {
+			err = getErr
+		}
+		decline := onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}
+		if r.Response == nil || r.Response.Status >= 400 || slices.Contains(r.Response.Headers, decline) {
+			return 0
+		}
+		return r.Response.Status
+	}
+	isSuccess := func(row datedRow) bool { return successOf(row.id) != 0 }
+
+	e.start = never
+	rows := p.datedRows()
+	slices.SortFunc(rows, func(a, b datedRow) int { return cmp.Compare(a.ended, b.ended) })
+	if i := slices.IndexFunc(rows, isSuccess); i >= 0 {
+		e.start = rows[i].ended
+	}
+	slices.SortFunc(rows, func(a, b datedRow) int { return cmp.Compare(b.began, a.began) })
+	if i := slices.IndexFunc(rows, isSuccess); i >= 0 {
+		e.end = rows[i].began
+	}
+
+	for _, id := range p.unlisted {
+		switch status := successOf(id); {
+		case status == 0:
+		case status >= 300 && p.declined[id]: // A form also redirects after a decline.
+		case p.declined[id] && !p.Force: // With swapped statuses, the command would complete declined payments.
+			return e, fmt.Errorf("a successful key has only failed rows; check --succeeded and --failed, "+
+				"or add --force if it has no charge (see %s)", keyCommand("get", id, ""))
+		default:
+			e.missing = append(e.missing, id)
+		}
+	}
+	if len(e.missing) > 0 {
+		p.counts["successful keys have no row; export all rows, or add --force if none has a charge. See "+
+			keyCommand("get", e.missing[0], "")] = len(e.missing)
+	}
+	if p.Force {
+		e.missing = nil
+	}
+	return e, err
 }

@@ -3,6 +3,7 @@ package transfercmd
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/importer"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
@@ -433,4 +435,83 @@ func describeItem(item admin.Item) string {
 		return "unknown: retries are refused until the key is settled"
 	}
 	return "expired: retries are refused until the tombstone ends"
+}
+
+// This file reports what an import has left out, although no entry has failed.
+
+// noteIgnoredColumns names the columns of a table that the import has not read.
+func noteIgnoredColumns(w io.Writer, source importer.Source) {
+	if table, ok := source.(interface{ IgnoredColumns() []string }); ok && table.IgnoredColumns() != nil {
+		fmt.Fprintf(w, "note: the import ignores the columns %.80q; if one of them has the account, the status, the request, or a label, "+
+			"rename it as in docs/import.md#postgresql\n", table.IgnoredColumns())
+	}
+}
+
+// warnOfUnguarded names the routes whose guards do not count all entries.
+func warnOfUnguarded(w io.Writer, s *importer.State) {
+	for _, u := range s.Unguarded {
+		fmt.Fprintf(w, "warning: the guards of the route %q are blind to %s of the entries, so a new key can repeat their operations: each lacks %s; "+
+			"import them again from a table that has this, which adds their labels\n", u.Route, terminal.Thousands(u.Entries), u.Lacks)
+	}
+}
+
+// middlewareNote is the only thing that the import can say about guards that are in the code of a service.
+const middlewareNote = "note: these keys get no labels, so if your middleware has a guard or pays, they block no new key for the same order; " +
+	"see docs/import.md#labels-and-guards"
+
+// escapeInvisible replaces what a terminal would interpret or hide by escapes. A line of JSON keeps its meaning.
+func escapeInvisible(text string) string {
+	var escaped strings.Builder
+	fmt.Fprint(terminal.NewWriter(&escaped), strings.ReplaceAll(text, "\n", `\n`))
+	return escaped.String()
+}
+
+// excerpt returns the start of stored bytes in quotes. It prefers backquotes, which keep JSON readable.
+func excerpt(stored string) string {
+	if start := fmt.Sprintf("%.100s", stored); escapeInvisible(start) == start {
+		return fmt.Sprintf("%#q", start)
+	}
+	return fmt.Sprintf("%.100q", stored)
+}
+
+// maxGuards limits the guards that a warning lists.
+const maxGuards = 20
+
+// guardFinder notes the guards that someone has written into the lines of an import. With a typo, they protect no order.
+type guardFinder struct {
+	admin.Transfer
+	guards []onced.Guard // without their labels, and at most maxGuards
+}
+
+// Import implements importer.Cluster.
+func (f *guardFinder) Import(ctx context.Context, r admin.ImportRequest) ([]admin.ImportOutcome, error) {
+	for _, item := range r.Items {
+		for _, g := range item.Subject.Guards() {
+			isExport := item.Attempt != 0
+			if g.Label = ""; !isExport && len(f.guards) < maxGuards && !slices.Contains(f.guards, g) {
+				f.guards = append(f.guards, g)
+			}
+		}
+	}
+	return f.Transfer.Import(ctx, r)
+}
+
+// warn names the guards that no route has, if gateways use any. That is no error, because the cluster does not know those of
+// middleware.
+func (f *guardFinder) warn(ctx context.Context, w io.Writer, table routelist.RouteTable) {
+	if len(f.guards) == 0 {
+		return
+	}
+	l, err := table.ListRoutes(ctx)
+	if err != nil {
+		fmt.Fprintf(w, "warning: the names of the guards were not compared with the routes: %s\n", cli.ErrorLine(err))
+		return
+	}
+	guarded := cli.RoutesWhere(&l, func(s *routelist.RouteState) bool { return s.Status == routelist.RouteActive && s.IsGuarded() })
+	for _, g := range f.guards {
+		if len(guarded) > 0 && !slices.ContainsFunc(guarded, func(s *routelist.RouteState) bool { return s.HasGuard(g) }) {
+			fmt.Fprintf(w, "warning: no gateway has the guard %+q with across_accounts: %t; unless middleware has it, these orders can be paid again: "+
+				"import them with new keys and a guard from onced routes --settings\n", g.Name, g.AcrossAccounts)
+		}
+	}
 }

@@ -9,7 +9,9 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	gatewayroutes "github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/stored"
 )
 
 // gatewayRoutes returns the settings with which the gateways look for the keys of an import. It refuses a file with other
@@ -114,4 +116,35 @@ func checkAnnounced(l *routelist.RouteList, r *routelist.Route) error {
 	return fmt.Errorf("--config: retries would not find the imported keys, because the file changes %s of %s: "+
 		"use the file and the secret that the gateways run with, or first run a gateway with these settings and accept them; "+
 		"if the file is for another service, set service in the files of both", strings.Join(changes, " and "), cli.Printable(known[0].Title()))
+}
+
+// importSettings imports the routes of an export, and warns about gateways that do not find its keys.
+func (c *importFlags) importSettings(a *cli.App, routes []routelist.RouteState) error {
+	if c.DryRun || len(routes) == 0 || a.Ctx.Err() != nil {
+		return nil
+	}
+	cluster, _, err := transferClient(a, c.ClusterFlags)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close(a.Ctx)
+	before, err := cluster.ListRoutes(a.Ctx)
+	for part := range slices.Chunk(routes, routelist.MaxClaims) {
+		if err == nil {
+			_, err = cluster.Import(a.Ctx, admin.ImportRequest{Routes: part})
+		}
+	}
+	const effect = "the settings of the routes were not imported, so the cluster does not refuse a gateway that would miss the imported keys"
+	if err != nil {
+		return fmt.Errorf("%s: %s", effect, cli.ErrorLine(err))
+	}
+	for _, r := range routes {
+		for _, s := range announced(&before, &r.Route) {
+			if changes := s.Changes(&r.Route); len(changes) > 0 && !s.OnlyAddsGuards(&r.Route) {
+				fmt.Fprintf(a.Stderr, "warning: %s has other settings here than in the export (%s), so its gateways can miss the imported keys; "+
+					"compare them with onced routes --settings, and see docs/changes.md\n", cli.Printable(s.Title()), cli.Printable(stored.Options(strings.Join(changes, ", "))))
+			}
+		}
+	}
+	return nil
 }
