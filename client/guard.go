@@ -179,7 +179,7 @@ func (g guards) check() error {
 	return nil
 }
 
-// This file gives the requests of Middleware their labels and guards.
+// This part gives the requests of Middleware their labels and guards.
 
 // isGuarded reports whether a request has a guard, so that it must not pass without protection.
 func (m *middleware) isGuarded(r *http.Request, next http.Handler) bool {

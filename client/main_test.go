@@ -103,7 +103,7 @@ func byHost(acts map[string]act) func(*http.Request) act {
 
 // RoundTrip implements http.RoundTripper.
 func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Close { // A probe for the cluster. The acts are for calls; cluster_test.go tests the probes.
+	if r.Close { // A probe for the cluster. The acts are for calls; failover_test.go tests the probes.
 		w := httptest.NewRecorder() // It is not among n.late, because it can begin while a test waits for those.
 		in := httptest.NewRequestWithContext(r.Context(), r.Method, r.URL.String(), nil)
 		in.Header = r.Header.Clone()

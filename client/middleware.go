@@ -460,7 +460,7 @@ func (o *operation) hideClusterProblem(err error) error {
 // fail sends an error response.
 func (o *operation) fail(err error) { o.writeProblem(publicProblem(o.w.Header(), err), 0) }
 
-// This file protects a PUT or DELETE that has a key, unless Options.Methods is set.
+// This part protects a PUT or DELETE that has a key, unless Options.Methods is set.
 
 // forKeyedMethods returns the middleware for these requests. It lacks the options that describe the POST.
 func (m *middleware) forKeyedMethods() *middleware {

@@ -21,8 +21,8 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
-// This file registers and calls named operations (spec §3.20). resume.go takes them over in the background, attempt.go runs
-// the function, and namedstep.go runs its steps.
+// This file registers and calls named operations (spec §3.20), takes them over in the background, and runs their
+// attempts. namedstep.go runs their steps.
 
 const (
 	defaultNamedLease = 10 * time.Second
@@ -366,7 +366,7 @@ func (t *task) logRelease(err error) {
 	}
 }
 
-// This file runs one attempt of a named operation, and decides how it ends.
+// This part runs one attempt of a named operation, and decides how it ends.
 
 // functionFailed is a reason without the error, which can quote the input, because reasons reach notifications.
 const functionFailed = "the function failed"

@@ -151,7 +151,7 @@ func (t routeTable) match(r *http.Request, escaped string) *http.Request {
 
 var slashes = strings.NewReplacer("%2F", "/", "%2f", "/")
 
-// This file finds the route of a request for labels and guards.
+// This part finds the route of a request for labels and guards.
 
 var redirectHandler = reflect.TypeOf(http.RedirectHandler("/", http.StatusFound))
 
@@ -237,7 +237,7 @@ func withExactPattern(r *http.Request) *http.Request {
 	return r
 }
 
-// This file finds the guards in Options.Routes whose pattern matches no route of the service. Routers cannot be listed
+// This part finds the guards in Options.Routes whose pattern matches no route of the service. Routers cannot be listed
 // through http.Handler, so there are two kinds of evidence: no ServeMux has a route for an example of the pattern, or a
 // request succeeds at a path that nearly matches. A route or a success that matches the pattern outweighs both.
 

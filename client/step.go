@@ -327,7 +327,7 @@ func (s *stop) forCaller() error {
 	return p
 }
 
-// This file handles the steps whose result is not kept, because it is too large or has no JSON.
+// This part handles the steps whose result is not kept, because it is too large or has no JSON.
 
 // recoverResult asks the lookup of the completed step t for its result, and stores nothing.
 func (o *StepOptions[T]) recoverResult(ctx context.Context, s *steps, t *task) (none T, err error) {

@@ -32,7 +32,7 @@
 //   - A new leader serves only after it has applied all entries from earlier terms and has set its
 //     clock.
 //   - A node stops if its disk fails or stalls, if the log contains an unknown command, or if its
-//     table differs from the majority's. It serves nothing after that. See checksums.go.
+//     table differs from the majority's. It serves nothing after that. See compare.go.
 //   - A node never drops an entry that it knows was committed. If the leader lacks one, the node
 //     leaves Raft and stays up to report it. See historyGuard.
 //   - Raft's leadership notifications are received by a goroutine that never blocks, because Raft's

@@ -216,5 +216,5 @@ func (m *memberNotices) update(states map[string]memberState) []admin.Notice {
 		lost = notice.At
 		return repeated
 	})
-	return all[:min(len(all), logs.Max)]
+	return all[:min(len(all), logs.MaxNotices)]
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced"
 )
 
-// This file implements spec §3.16: when a guard refuses a key. guardmembers.go keeps the records that it has to look at.
+// This file implements spec §3.16: when a guard refuses a key, and which records it has to look at.
 
 // GuardLevel is the feature level from which rows have labels and guards.
 const GuardLevel = 7
@@ -255,7 +255,7 @@ func (r *Row) isCounted() bool {
 	return e.Subject.IsGuarded() && r.Phase != PhaseFree && !e.Standing.Declined && !e.Standing.Allowed
 }
 
-// This file keeps the members of each guard up to date (spec §3.16, "Counted records").
+// This part keeps the members of each guard up to date (spec §3.16, "Counted records").
 
 // The limits of a guard's members bound the work of a reserve.
 const (

@@ -346,7 +346,7 @@ func ImportResult(r Result) ([]admin.ImportOutcome, error) {
 	return outcomes, nil
 }
 
-// This file imports an export over an earlier state of the same history, as a restore leaves it (spec §3.12). It needs NamedLevel.
+// This part imports an export over an earlier state of the same history, as a restore leaves it (spec §3.12). It needs NamedLevel.
 
 // isRestored reports whether a row was last reserved, renewed, or completed before the latest gap. The cluster may then have
 // missed what became of it.
@@ -502,7 +502,7 @@ func (e *routeEditor) importRoute(r routelist.RouteState) bool {
 	return true
 }
 
-// This file exports and imports operations that have steps or a name. Their steps are items of their own.
+// This part exports and imports operations that have steps or a name. Their steps are items of their own.
 
 // missingStep is the reason of a step that an imported operation has begun. It is stored, so it must not change.
 const missingStep = "the step began before its operation was imported, and no import has had its result"

@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/internal/stored"
 )
 
-// This file implements spec §3.20: when a named operation is resumed, and when it stops. paystep.go decides about its payment.
+// This file implements spec §3.20: when a named operation is resumed, and when it stops, and whether it may pay.
 
 // NamedLevel is the feature level from which operations have names.
 const NamedLevel = 10
@@ -35,7 +35,7 @@ type Named struct {
 	Wanted  bool             // someone has waited for it since its current attempt began
 	Stopped onced.StopReason // only the reasons that do not follow from other fields
 
-	PassedAt int64 // since when every holder has reported that it cannot continue, or 0; see passon.go
+	PassedAt int64 // since when every holder has reported that it cannot continue, or 0; see "Passing on" below
 
 	Payment  string  // the name of the latest step that has begun as the payment, even if it was canceled
 	Replaced bool    // another key has tried to pay the order
@@ -302,7 +302,7 @@ func decodeName(r *Row) nameRow {
 	return nameRow{offeredAt: r.LeaseUntil}
 }
 
-// This file implements spec §3.20, "Passing on". During a deployment, a function that cannot continue says nothing about the
+// This part implements spec §3.20, "Passing on". During a deployment, a function that cannot continue says nothing about the
 // function in another process.
 
 // passLevel is the feature level from which operations are passed on, and operators can supply the omitted result of a step.
@@ -328,7 +328,7 @@ func (n *Named) passOn(now int64) {
 // isPassedOn reports whether the last attempt of a named operation has ended because its process could not continue.
 func (r *Row) isPassedOn() bool { return r.named().PassedAt != 0 && r.ReportedUnknownAt != 0 }
 
-// This file implements spec §3.20 for the step that pays the order of a named operation.
+// This part implements spec §3.20 for the step that pays the order of a named operation.
 
 // defaultPayWithin is the default of onced.Payment.Within, in milliseconds.
 const defaultPayWithin = 3_600_000

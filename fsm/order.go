@@ -8,8 +8,8 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-// This file leads the reserve of a payment through spec §3.19. orderquestion.go decides who may ask about the order, and
-// orderanswer.go has the rules for what an answer proves. The step that pays for a named operation follows paystep.go instead.
+// This file leads the reserve of a payment through spec §3.19: who may ask about the order, and what an answer proves.
+// The step that pays for a named operation follows named.go instead.
 
 // OrderLevel is the feature level from which rows have orders.
 const OrderLevel = 9
@@ -249,7 +249,7 @@ func (r *Row) RefusedPayment() (_ onced.Record, ok bool) {
 	}, strings.Count(r.Request, "\n") >= 2
 }
 
-// This file decides who may ask about an order, and which answer counts (spec §3.19).
+// This part decides who may ask about an order, and which answer counts (spec §3.19).
 
 // askAboutOrder gives the order to a reserve, unless another one has it. If an owner repeats its call, it keeps its question.
 func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
@@ -336,7 +336,7 @@ func (x executor) keepOrDeleteOrder(r *request, outcome Outcome) error {
 	return nil
 }
 
-// This file implements the table in spec §3.19: what the answer about an order means for its records, and for a new attempt.
+// This part implements the table in spec §3.19: what the answer about an order means for its records, and for a new attempt.
 
 // verdict is what follows from an answer. Its outcome is proceed if the attempt may run.
 type verdict struct {

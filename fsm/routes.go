@@ -362,7 +362,7 @@ func (x reader) conflict(row *Row, route *routelist.RouteState) Outcome {
 	return OutcomeConflict
 }
 
-// This file lets routes add, change, and remove guards (spec §3.11). Below GuardLevel, it has no effect.
+// This part lets routes add, change, and remove guards (spec §3.11). Below GuardLevel, it has no effect.
 
 // followUnguarded lets s take over the keys of the active routes to which it only adds guards. They stay active while
 // gateways use them. seenAt is the SeenAt of s before the claim, or 0 if s was not active.

@@ -154,7 +154,7 @@ func HistoryOf(id onced.ID, m Meta, read func(onced.ID) (*Row, error)) (admin.Ke
 	return h, nil
 }
 
-// This file implements spec §3.14, "Starting a step". A step passes the same phases as any key, after its operation has allowed it.
+// This part implements spec §3.14, "Starting a step". A step passes the same phases as any key, after its operation has allowed it.
 
 // parent is the operation of a step that is being reserved.
 type parent struct {
@@ -282,7 +282,7 @@ func (x executor) listStep(r *request, steps []StepName, outcome Outcome, hasRec
 	return x.put(r.parent.id, op, &next)
 }
 
-// This file handles completed steps whose result was omitted, because it was too large or could not be encoded (spec §3.14).
+// This part handles completed steps whose result was omitted, because it was too large or could not be encoded (spec §3.14).
 
 // lacksResult reports whether the row is completed, and its body was omitted, but not erased.
 func (r *Row) lacksResult() (bool, error) {
@@ -348,7 +348,7 @@ func (x executor) wakeAfterResult(id onced.ID) error {
 	return nil
 }
 
-// This file protects the steps without a lookup during a gap (spec §3.14).
+// This part protects the steps without a lookup during a gap (spec §3.14).
 
 // holdLostStep marks an unused step as unknown if its operation is known to have run before a gap. It skips a step with a
 // lookup or the policy Retry.

@@ -203,7 +203,7 @@ func (l *limiter) release(account string) {
 // busy reports whether more than half of the slots are in use.
 func (l *limiter) busy() bool { return 2*l.used.Load() > l.limit.Load() }
 
-// This file connects requests to package breaker.
+// This part connects requests to package breaker.
 
 // delayedOverhead is what a delayed request counts besides its body, for its connection and its goroutines.
 const delayedOverhead = 16 << 10

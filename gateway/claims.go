@@ -288,7 +288,7 @@ func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (on
 	return onced.ReserveResult{}, protect.ErrRouteRefused
 }
 
-// This file has the parts of the claims that only routes with guards need (spec §3.11).
+// This part has the parts of the claims that only routes with guards need (spec §3.11).
 
 // purposeOf returns why the gateway claims a route that it runs with. The caller has the turn.
 func (c *claims) purposeOf(r claimedRoute) routelist.ClaimPurpose {

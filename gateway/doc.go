@@ -5,22 +5,22 @@
 //
 //  1. [Gateway.ServeHTTP] serves the gateway's own paths (status.go), and finds the route for all
 //     other requests ([routes.Settings.Match]). pass forwards requests that are not protected
-//     (pass.go).
+//     (unprotected.go).
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
 //     the tenant, the key, and the fingerprint. With authorize, it first asks the service about the caller (authorize.go).
-//     A payment without a key gets an invented one, unless it can share the attempt of an equal request (keyless.go).
-//  3. round waits for the route's breaker (breaker.go), takes a slot, and reserves the key (admission.go). Package
+//     A payment without a key gets an invented one, unless it can share the attempt of an equal request (pays.go).
+//  3. round waits for the route's breaker, takes a slot, and reserves the key (admission.go). Package
 //     internal/admission decides whether a refused request waits for another round. If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
-//     also asks the service before a reservation counts (gap.go). If a token identifies the account,
-//     the gateway then looks for the key under other issuers (issuer.go).
+//     also asks the service before a reservation counts. If a token identifies the account,
+//     the gateway then looks for the key under other issuers (account.go).
 //  4. The result is a replay (replay.go), an error, or a reservation. start runs the operation. If
 //     the client prefers an asynchronous response, it sends 202 (async.go).
 //  5. run sends the request to the upstream once and receives the response (run.go). finish records the
 //     outcome and sends the response to the client. stream does both for a response that is too large for a
-//     record, or an event stream (stream.go). A route without a lookup also keeps a response after its timeout (late.go).
+//     record, or an event stream (stream.go). A route without a lookup also keeps a response after its timeout.
 //
-// A gRPC call takes the same path. The files grpc_*.go contain what differs: how its request is read, its outcome, and
+// A gRPC call takes the same path. grpc.go contains what differs: how its request is read, its outcome, and
 // the form of its responses.
 //
 // A route with mode: observe or emergency has none of the invariants below. Its requests pass like unprotected ones, while
@@ -28,7 +28,7 @@
 //
 // Package internal/lookup sends lookups and settles unknown outcomes, also in the background and for the operations that
 // block a guard. It receives only the values that it needs, and never an operation or the Gateway. What needs the
-// reservation stays here: the takeover by a duplicate (lookup.go), and the question during a gap (gap.go). Package
+// reservation stays here: the takeover by a duplicate, and the question during a gap (lookup.go). Package
 // internal/outbound builds the requests to the upstream for both, and filters the headers of its responses.
 //
 // Other subpackages handle the configuration (routes), the connections to the service (upstream), the

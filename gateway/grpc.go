@@ -23,7 +23,7 @@ import (
 	"github.com/onced/onced/internal/protect"
 )
 
-// This file reads the request of a protected gRPC call, and prepares it for the upstream (docs/forms.md#grpc).
+// This part reads the request of a protected gRPC call, and prepares it for the upstream (docs/forms.md#grpc).
 
 // streamGrace is how long the end of a request can follow its message. Clients of unary calls send both together, but a
 // packet can be lost. A client that takes longer has opened a stream.
@@ -85,7 +85,7 @@ func (o *operation) uncompressedFingerprint(r fingerprint.Request, sent string) 
 	return o.policy.Compare(r).Fingerprint, nil
 }
 
-// This file decides what the response to a gRPC call says about its operation (docs/forms.md#grpc-outcomes).
+// This part decides what the response to a gRPC call says about its operation (docs/forms.md#grpc-outcomes).
 
 // callResults contains the codes that are the result of an operation, with the HTTP statuses that mean the same. Only a
 // service or its middleware sends them.
@@ -198,7 +198,7 @@ func serverStreamEnding() protect.Ending {
 	return protect.Ending{Outcome: protect.Executed, Response: &onced.Response{Status: http.StatusOK, BodyOmitted: true}}
 }
 
-// This file receives and replays the response to a protected gRPC call (docs/forms.md#grpc).
+// This part receives and replays the response to a protected gRPC call (docs/forms.md#grpc).
 
 var errServerStream = onced.Problemf(onced.CodeResponseNotKept,
 	"the service responded with a stream; the call was executed, but its messages are not kept; %s", streamAdvice)
@@ -348,7 +348,7 @@ func (o *operation) acceptsMessage(h http.Header) bool {
 	return coding.Accepts(o.req.Header[grpcwire.AcceptEncodingHeader], coding.List(h.Get(grpcwire.EncodingHeader)))
 }
 
-// This file contains what a responder does differently for a gRPC client (docs/forms.md#grpc-errors).
+// This part contains what a responder does differently for a gRPC client (docs/forms.md#grpc-errors).
 
 // The metadata of the gateway's errors.
 const (

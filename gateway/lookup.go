@@ -141,7 +141,7 @@ func (o *operation) adviseWithoutLookup(refusal error) error {
 	return adviseUnknown(refusal, now.Sub(rec.UnknownSince()), left)
 }
 
-// This file checks a 401 or a 429 with the route's lookup. A service can pass on either status from its provider after the
+// This part checks a 401 or a 429 with the route's lookup. A service can pass on either status from its provider after the
 // operation has had its effect (docs/gateway.md#outcomes).
 
 // doubt reports whether the response needs that check. Its outcome is then unknown until confirm has the evidence.
@@ -207,7 +207,7 @@ func (o *operation) sendFound(result protect.Result) {
 	}
 }
 
-// This file handles reservations that the cluster grants during a gap, in which it may lack the records of operations
+// This part handles reservations that the cluster grants during a gap, in which it may lack the records of operations
 // that ran (spec §3.12).
 
 // onlyAsks reports whether the holder that caused a refusal is still asking the service. Its operation may never start,

@@ -106,8 +106,8 @@ func (s *observer) duplicatesOf(ob *observation) []*observation {
 }
 
 // observation is a request of a route with mode: observe. The handler forwards it like an unprotected request, and copies
-// the bodies on their way (observe_forward.go). When the request's body is complete, a separate goroutine records the
-// operation (this file). The handler waits for that goroutine only briefly, see observer.await.
+// the bodies on their way. When the request's body is complete, a separate goroutine records the
+// operation. The handler waits for that goroutine only briefly, see observer.await.
 type observation struct {
 	op *operation // belongs to the recording goroutine
 	// keyHidden means that a lookup by key cannot find the operation; see forbidLookups. It belongs to the same goroutine.

@@ -433,7 +433,7 @@ func (t *timeout) shorten(d time.Duration) {
 	t.resume()
 }
 
-// This file keeps a response that arrives after the route's timeout, on routes where only an operator could settle the key
+// This part keeps a response that arrives after the route's timeout, on routes where only an operator could settle the key
 // otherwise. For the cluster, the attempt simply runs longer: it was reserved with that time, its lease is renewed, and its
 // outcome becomes unknown only when the gateway disconnects from the service.
 

@@ -13,7 +13,7 @@
 //	kept-*.backup     a table that a snapshot has replaced without proof that it has the same keys
 //	CURRENT           the name of the current table
 //	table-<n>/        the key table (Pebble, without a write-ahead log)
-//	raft/log/         Raft's log, in segments, and zeros for the next one; see spare.go
+//	raft/log/         Raft's log, in segments, and zeros for the next one; see raftlogsegment.go
 //	raft/stable.db    Raft's term and vote (bbolt)
 //	snapshots/<id>/   meta.json, and the received data of a snapshot until it is restored
 //	UNFINISHED        exists while a restore, a recovery, or a migration is incomplete

@@ -18,8 +18,8 @@ import (
 	"github.com/onced/onced/store/internal/cryptfs"
 )
 
-// This file decides which key encrypts the files of a data directory. Package cryptfs encrypts the table, and logcrypt.go
-// the log. Snapshots and backups consist of the table's files as they are on disk.
+// This part decides which key encrypts the files of a data directory. Package cryptfs encrypts the table, and the
+// next part the log. Snapshots and backups consist of the table's files as they are on disk.
 
 // newFiles returns the files of a data directory, without keys.
 func newFiles(disk vfs.FS, root string, g *guard) files {
@@ -242,7 +242,7 @@ func (d *Dir) KeptBackups() (kept []admin.BackupsFor) {
 	return kept
 }
 
-// This file encrypts the entries of Raft's log. On disk, the type of an encrypted entry has sealedType, and its data is the ID of
+// This part encrypts the entries of Raft's log. On disk, the type of an encrypted entry has sealedType, and its data is the ID of
 // the key and a message of package crypt, which is bound to the entry's index, term, and type.
 
 const sealedType raft.LogType = 0x80

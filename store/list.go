@@ -233,7 +233,7 @@ func (q ListQuery) read(s *pebble.Snapshot, iter *pebble.Iterator, id onced.ID) 
 	return followRow(direct{s}, id, v)
 }
 
-// This file keeps the index of labels. It has only their values, so that a search needs no name. Readers compare the row,
+// This part keeps the index of labels. It has only their values, so that a search needs no name. Readers compare the row,
 // so a short digest is enough.
 //
 // The rows of guards follow the entries for their value. Lists and exports then need not read them, and Pebble finds the place

@@ -294,7 +294,7 @@ func (f files) glob(dir, prefix, suffix string) (paths []string, err error) {
 	return paths, nil
 }
 
-// This file finds what an erasure needs, apart from the rows that List finds.
+// This part finds what an erasure needs, apart from the rows that List finds.
 
 // ScanValues calls fn with up to q.Limit values that match the tenant, the account, and the key of q, also those that have
 // expired. If more can follow, next is the After of the next page. Otherwise, it is zero.

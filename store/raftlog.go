@@ -383,7 +383,7 @@ func (l *LogStore) close() error {
 	return nil
 }
 
-// This file opens Raft's log, and cleans up after a crash.
+// This part opens Raft's log, and cleans up after a crash.
 
 // openLog opens or creates the log. It verifies that all acknowledged entries are present and intact.
 func openLog(f files, segmentSize int64, snapshot func() uint64) (*LogStore, error) {

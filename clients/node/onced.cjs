@@ -4067,7 +4067,7 @@ const maxGuardName = 512 // bytes
 const labelName = /^[A-Za-z][\w.-]{0,63}$/
 const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, underscores, or hyphens'
 
-/** What programs write for a value that they lack. The Go package derived is the reference. */
+/** What programs write for a value that they lack. The Go package stored is the reference. */
 const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
 const joinedPlaceholder = /(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])/
 
@@ -6752,7 +6752,7 @@ function textOfID(id) {
 
 /**
  * Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
- * replaced by a digest. The Go package derived is the reference.
+ * replaced by a digest. The Go package stored is the reference.
  * @param {string} id one byte per character
  * @returns {string}
  */

@@ -1188,7 +1188,7 @@ def _text_of_id(found: Any) -> str:
 
 def _plain_key(text: str) -> str:
     """Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
-    replaced by a digest. The Go package derived is the reference."""
+    replaced by a digest. The Go package stored is the reference."""
     def is_valid(key: str) -> bool:
         return len(key) <= 191 and bool(re.fullmatch(r'(?!")[!-+\--~]+', key))
 

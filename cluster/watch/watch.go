@@ -1,4 +1,4 @@
-// Package watch notifies callers that wait for a record to change.
+// Package watch notifies callers that wait for a record, or for a [Value], to change.
 //
 // A caller that waits for a record first calls [Watchers.Watch] and then reads the record. If the
 // record is not what the caller needs, it waits on the channel and reads again. Whoever changes a

@@ -155,7 +155,7 @@ func keyedHash(key []byte, text string) []byte {
 	return mac.Sum(nil)
 }
 
-// This file reads the cookie of account: cookie:NAME. It does not use the parser of net/http, which drops values that
+// This part reads the cookie of account: cookie:NAME. It does not use the parser of net/http, which drops values that
 // browsers send and frameworks accept, such as those with JSON or UTF-8. Errors never contain a value.
 
 // maxCookieName keeps the account option short enough for the cluster to store it as text.

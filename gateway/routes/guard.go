@@ -210,7 +210,7 @@ func (p *pattern) guardName() string {
 	return "route " + shortDigest(nil, p.name())
 }
 
-// This file refuses configurations in which a request could escape a guard through another account or another route.
+// This part refuses configurations in which a request could escape a guard through another account or another route.
 
 // checkGuards compares the guards of a new route with the account option and with the routes before it.
 func (s *Settings) checkGuards(p *Policy) error {

@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/internal/stored"
 )
 
-// This file determines where the gateway will look for a key that another system has stored. If that is not certain,
+// This part determines where the gateway will look for a key that another system has stored. If that is not certain,
 // the result is an error, because a retry that does not find its key runs again.
 
 // TenantOf returns the tenant of the requests of an account. name is the value of the account's header, cookie, or claim,
@@ -147,7 +147,7 @@ func (p *Policy) keyOfField(value string) (onced.Key, error) {
 	return stored.DerivedKey(literals[0]), nil
 }
 
-// This file finds the labels of a request of which another system has stored only a part.
+// This part finds the labels of a request of which another system has stored only a part.
 
 // storedLabels returns the labels of the route, followed by the parts of its order under their names in a record.
 func (p *Policy) storedLabels() []label {

@@ -215,7 +215,7 @@ func (m Match) HasScope(scope string) bool {
 	return slices.ContainsFunc(m.Policy.keySources, func(s keySource) bool { return m.scope(s.scope) == scope })
 }
 
-// This file finds the key in a request.
+// This part finds the key in a request.
 
 // maxKeyPart limits a query parameter or a form field in a key, in bytes as sent.
 const maxKeyPart = 8 << 10
@@ -436,7 +436,7 @@ func inHeader(name string, err error) error {
 	return err
 }
 
-// This file finds the route of a write that has a key header, but matches no route as it is written (spec §4.2).
+// This part finds the route of a write that has a key header, but matches no route as it is written (spec §4.2).
 
 // formatSuffixes are the ends of a path with which frameworks run the same handler. Any other suffix can name another
 // operation, as tRPC's order.cancel does.

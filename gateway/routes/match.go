@@ -279,7 +279,7 @@ func checkMethod(method string) error {
 	return protect.CheckMethod(method)
 }
 
-// This file tells a client which part of its request is ambiguous.
+// This part tells a client which part of its request is ambiguous.
 
 // oddities are the parts of a path that servers read in different ways. See isOdd.
 var oddities = []struct {

@@ -237,7 +237,7 @@ func (m Match) Payment(r fingerprint.Request) (*onced.Payment, *url.URL, error) 
 	return &onced.Payment{Order: values[:len(rules.order)], Name: rules.guard.Name, Proof: rules.guard.Proof, Probes: m.Policy.CanProbe()}, lookup, nil
 }
 
-// This file reads the status of an order from the response to its lookup.
+// This part reads the status of an order from the response to its lookup.
 
 // setStatuses compiles the field and the lists. With any list, the four words lose their default meaning, because an
 // endpoint that was not written for onced can mean something else by "failed".

@@ -9,9 +9,9 @@ const Version = "v1.4.0-dev"
 const (
 	// OldestRelease is the oldest release whose nodes can be in one cluster with this code.
 	OldestRelease = "1.3.0"
-	// MinLevel is the feature level of Oldest. A node serves no writes until its cluster has it.
+	// MinLevel is the feature level of OldestRelease. A node serves no writes until its cluster has it.
 	MinLevel = 12
-	// UpgradeGuide explains how to upgrade a release before Oldest.
+	// UpgradeGuide explains how to upgrade a release before OldestRelease.
 	UpgradeGuide = "docs/upgrade.md#from-an-older-release"
 )
 

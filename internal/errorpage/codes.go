@@ -37,7 +37,7 @@ func (e entry) Advice() string {
 	return string(e.Retry)
 }
 
-// ServeCode sends the page for code. path is the path of the list of codes, with a trailing slash. One returns
+// ServeCode sends the page for code. path is the path of the list of codes, with a trailing slash. It returns
 // false and sends nothing if the code is unknown.
 func ServeCode(w http.ResponseWriter, r *http.Request, path string, code onced.Code) bool {
 	info := code.Info()

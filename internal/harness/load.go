@@ -29,11 +29,11 @@ type LoadOptions struct {
 }
 
 // Operation runs operation i, counted from 0, for one of the callers. The context is the one that
-// Run received. It does not end when the duration is over, so that the last operations can
+// RunLoad received. It does not end when the duration is over, so that the last operations can
 // complete.
 type Operation func(ctx context.Context, caller, i int) error
 
-// LoadResult is what Run measured.
+// LoadResult is what RunLoad measured.
 type LoadResult struct {
 	Latency   *Histogram // of the operations that succeeded
 	Elapsed   time.Duration

@@ -20,10 +20,11 @@ import (
 var client = &http.Client{Timeout: 3 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
 func (n *Node) do(ctx context.Context, method, path string, want int, read func(io.Reader) error) error {
-	return n.doWith(ctx, client, method, path, want, read)
+	return n.Do(ctx, client, method, path, want, read)
 }
 
-func (n *Node) doWith(ctx context.Context, client *http.Client, method, path string, want int, read func(io.Reader) error) error {
+// Do calls the API of the node with a client, and passes the body to read if the status is want.
+func (n *Node) Do(ctx context.Context, client *http.Client, method, path string, want int, read func(io.Reader) error) error {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+n.API+path, nil)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 // This file runs a cluster of onced nodes as separate processes. The demo, the end-to-end
 // tests, the benchmark, and fault injection use it:
 //
-//	c, err := nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: 3})
+//	c, err := harness.NewCluster(harness.ClusterOptions{Binary: binary, Dir: dir, Count: 3})
 //	defer c.Kill()
 //	err = c.Start()
 //	err = c.WaitReady(ctx)

@@ -23,7 +23,7 @@ type LimitsConfig struct {
 	MaxKeys int64   // records
 }
 
-// Limits enforces a Config. The API, the gateway, and the Redis port of a node share it, so that a tenant has one limit.
+// Limits enforces a LimitsConfig. The API, the gateway, and the Redis port of a node share it, so that a tenant has one limit.
 type Limits struct {
 	limiter *limiter // nil without a rate
 	maxKeys int64

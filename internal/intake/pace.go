@@ -19,7 +19,7 @@ type PacedScan struct {
 	worked  time.Duration // before resumed
 }
 
-// StartScan returns a Scan whose work begins now.
+// StartScan returns a PacedScan whose work begins now.
 func StartScan() *PacedScan { return &PacedScan{resumed: time.Now()} }
 
 // Rest waits in proportion to the work since the last rest, or until ctx ends.

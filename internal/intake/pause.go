@@ -15,7 +15,7 @@ import (
 // retry stores its result on another node. If the process then executed the old request, and that removed a key without
 // a token, the operation would run again.
 //
-// A server drops such a request only if a [Detector] reports a pause and the caller has hung up. Without a
+// A server drops such a request only if a [PauseDetector] reports a pause and the caller has hung up. Without a
 // pause, a caller may hang up because it needs no reply. And a busy machine looks paused, so a pause alone must not
 // affect a caller that still waits.
 
@@ -32,7 +32,7 @@ const (
 // time. It is safe for concurrent use.
 type PauseDetector func(read time.Time) bool
 
-// DetectPauses returns a Detector for this process, which works until ctx ends.
+// DetectPauses returns a PauseDetector for this process, which works until ctx ends.
 func DetectPauses(ctx context.Context) PauseDetector {
 	var mu sync.Mutex
 	var resumed time.Time // when the last pause ended

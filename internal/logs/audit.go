@@ -16,7 +16,7 @@ import (
 
 // This file writes the audit log: who did what, from where, and with which outcome (docs/security.md#audit-log).
 //
-// Its lines are part of the process's log, and have the message [Message]. They are written at every log level. Refusals
+// Its lines are part of the process's log, and have the message [AuditMessage]. They are written at every log level. Refusals
 // are limited, because anyone can cause them.
 
 // AuditMessage is the message of every line.
@@ -53,7 +53,7 @@ type Audit struct {
 	refused, forbidden, reads throttle
 }
 
-// NewAudit returns a Log that writes to a logger.
+// NewAudit returns an Audit that writes to a logger.
 func NewAudit(logger *slog.Logger) *Audit {
 	l := &Audit{handler: logger.Handler()}
 	l.refused = throttle{perSource: refusalsPerAddress, sources: refusingAddresses, report: l.suppressed(onced.CodeUnauthenticated)}

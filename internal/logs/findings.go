@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/internal/admin"
 )
 
-// This file keeps the lasting problems of a process. Whoever notices one sets it on the [Board]. From there it
+// This file keeps the lasting problems of a process. Whoever notices one sets it in [Findings]. From there it
 // reaches the log, the metrics, and for a node also onced status and the console.
 
 // Findings contains at most one finding of each kind. It is safe for concurrent use, and is a prometheus.Collector.
@@ -21,7 +21,7 @@ type Findings struct {
 	list []admin.Finding // oldest first
 }
 
-// NewFindings returns an empty Board.
+// NewFindings returns empty Findings.
 func NewFindings(log *slog.Logger) *Findings { return &Findings{log: log} }
 
 // Set adds a finding, or replaces its text. An empty text removes it. Only the beginning and the end are logged.

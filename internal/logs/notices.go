@@ -17,8 +17,8 @@ import (
 // contains the same warnings with all details.
 
 const (
-	// Max is the number of notices that a Log keeps.
-	Max = 50
+	// MaxNotices is the number of notices that are kept.
+	MaxNotices = 50
 	// similarPeriod is the time within which a repeated warning replaces the previous one.
 	similarPeriod = 10 * time.Minute
 	maxValue      = 200 // characters of an attribute
@@ -36,7 +36,7 @@ type entry struct {
 	message string // the message of a warning, without its reason; "" for other notices
 }
 
-// NewNotices returns an empty Log.
+// NewNotices returns empty Notices.
 func NewNotices() *Notices { return &Notices{revision: uint64(time.Now().UnixNano())} }
 
 // Notices returns the notices, newest last, and their revision. The revision is different after each change and after a
@@ -61,7 +61,7 @@ func (l *Notices) Add(n admin.Notice) {
 
 func (l *Notices) add(e entry) {
 	l.entries = append(l.entries, e)
-	l.entries = slices.Delete(l.entries, 0, max(len(l.entries)-Max, 0))
+	l.entries = slices.Delete(l.entries, 0, max(len(l.entries)-MaxNotices, 0))
 	l.revision++
 }
 
@@ -105,7 +105,7 @@ func describe(message string, attrs []slog.Attr) (text string, details map[strin
 	return message, details
 }
 
-// Handler returns a handler that passes records to next, and also adds warnings and errors to the Log.
+// Handler returns a handler that passes records to next, and also adds warnings and errors to the notices.
 func (l *Notices) Handler(next slog.Handler) slog.Handler { return &handler{next: next, log: l} }
 
 type handler struct {

@@ -58,10 +58,10 @@ func TestHandler(t *testing.T) {
 
 func TestMax(t *testing.T) {
 	l := NewNotices()
-	for i := range Max + 5 {
+	for i := range MaxNotices + 5 {
 		l.Add(admin.Notice{Text: fmt.Sprint(i)})
 	}
-	if notices, _ := l.Notices(); len(notices) != Max || notices[0].Text != "5" {
+	if notices, _ := l.Notices(); len(notices) != MaxNotices || notices[0].Text != "5" {
 		t.Errorf("got %v", notices)
 	}
 }

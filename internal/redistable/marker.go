@@ -35,7 +35,7 @@ func (p MarkerPattern) Validate() error {
 	return nil
 }
 
-// Matches reports whether a value is a marker. The zero Pattern matches nothing.
+// Matches reports whether a value is a marker. The zero MarkerPattern matches nothing.
 func (p MarkerPattern) Matches(value []byte) bool {
 	switch {
 	case p.Prefix != "":

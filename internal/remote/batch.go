@@ -16,8 +16,8 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
-// This file decides which calls are combined into batches, and when a batch leaves. batch.go sends it, and member.go
-// turns its response into the result of each call.
+// This file combines calls into batches. A lane decides when a batch leaves, and a member turns the response into the
+// result of one call.
 
 const (
 	// Calls gather while a lane has this many requests and calls in flight. With fewer calls, batches would be too small

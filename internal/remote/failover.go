@@ -197,7 +197,7 @@ func (n *nodeCheck) endTries() {
 	}
 }
 
-// This file decides when a call gives up before its deadline (spec §3.8). Probes in the background find out which nodes
+// This part decides when a call gives up before its deadline (spec §3.8). Probes in the background find out which nodes
 // are down, because a try would wait long for a silent one.
 //
 // A node without a leader may be cut off while the others work, so its refusal ends a call only when each node has refused

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// This file makes the names of routes and requests for an Report. Gateways and middleware share it, so that
+// This file makes the names of routes and requests for a Report. Gateways and middleware share it, so that
 // the cluster can add up their counts.
 
 // ShortenName cuts a name to the limit of a report.

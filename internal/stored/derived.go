@@ -57,7 +57,7 @@ func IsDerived(key onced.Key) bool {
 }
 
 // PlainID returns the value of a single part as its key. If the value is not a valid key, or looks like a derived one,
-// Plain returns Key(value).
+// PlainID returns DerivedKey(value).
 func PlainID(value string) onced.Key {
 	if key := onced.Key(value); isKey(value) && !IsDerived(key) {
 		return key

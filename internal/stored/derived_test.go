@@ -19,7 +19,7 @@ func TestPlainKeysNeverChange(t *testing.T) {
 	}
 }
 
-// FuzzTexts verifies that Texts is the inverse of Key, and that different values have different plain keys.
+// FuzzTexts verifies that DerivedTexts is the inverse of DerivedKey, and that different values have different plain keys.
 func FuzzTexts(f *testing.F) {
 	for _, seed := range [][2]string{{`7:"evt_1"`, "a"}, {"1:a", "a"}, {"01:a", "+1:a"}, {"-1:", "9999999999999999999:"}, {"0:", " "}, {"a \t", "a  "}} {
 		f.Add(seed[0], seed[1])

@@ -20,7 +20,7 @@ const NotificationTenant = "onced:notifications"
 const (
 	RedirectNote = "redirect"
 	ReleasedNote = "released" // of an asynchronous attempt that was not executed
-	FreedNote    = "freed"    // the first release's name for Released
+	FreedNote    = "freed"    // the first release's name for ReleasedNote
 	KeylessNote  = "keyless"  // of an unknown attempt that equal requests without a key share
 )
 

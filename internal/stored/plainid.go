@@ -11,7 +11,7 @@ import (
 // This file recognizes the stored keys of an ID that an operator knows, such as evt_1.
 //
 // In every scope, the key can be the ID itself. In a scope that names the sources of its keys, such as body:/id, the key
-// can also be derived from the ID (see package derived). The ID can be any one part of such a key, or all of its parts
+// can also be derived from the ID (see DerivedKey). The ID can be any one part of such a key, or all of its parts
 // with a space between them. Only the latter finds a key of several parts that is stored as a digest.
 
 const (
@@ -27,7 +27,7 @@ type IDMatcher struct {
 	hashedScope string
 }
 
-// NewIDMatcher returns a Matcher for an ID.
+// NewIDMatcher returns an IDMatcher for an ID.
 func NewIDMatcher(id string) *IDMatcher {
 	return &IDMatcher{id: id, candidates: map[shape][]onced.Key{}}
 }

@@ -10,8 +10,8 @@ import (
 // This file names the sentences that serve as state: they are kept in the table, and code compares them.
 //
 // Never reword one. Records of earlier releases would no longer match, and nodes of two releases would compute
-// different tables from the same log. [admin.NotMigrated] and [admin.NotTrusted] are compared too, but they are only
-// sent, and they are released names of the root package.
+// different tables from the same log. NotMigrated and NotTrusted of package admin are compared too, but they are
+// only sent.
 
 // The values of UnknownReason that keep a key from being settled automatically.
 const (

@@ -195,7 +195,7 @@ func EncodeResults(results []jsontext.Value) []byte {
 	return append(b, "]}"...)
 }
 
-// This file has the client's side of a batch.
+// This part has the client's side of a batch.
 
 // Call is a reserve, complete, release, or renew that becomes an operation of a batch.
 type Call struct {

@@ -15,7 +15,7 @@ import (
 
 var missed struct {
 	sync.Mutex
-	isCounted bool     // whether Run runs the tests
+	isCounted bool     // whether RunWithVerdict runs the tests
 	lines     []string // one for each precondition
 }
 

@@ -109,7 +109,7 @@ function textOfID(id) {
 
 /**
  * Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
- * replaced by a digest. The Go package derived is the reference.
+ * replaced by a digest. The Go package stored is the reference.
  * @param {string} id one byte per character
  * @returns {string}
  */

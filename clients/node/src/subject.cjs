@@ -11,7 +11,7 @@ const maxGuardName = 512 // bytes
 const labelName = /^[A-Za-z][\w.-]{0,63}$/
 const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, underscores, or hyphens'
 
-/** What programs write for a value that they lack. The Go package derived is the reference. */
+/** What programs write for a value that they lack. The Go package stored is the reference. */
 const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
 const joinedPlaceholder = /(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])/
 

@@ -255,7 +255,7 @@ func (e *erasure) values(after onced.ID) (onced.ID, error) {
 	return next, err
 }
 
-// This file erases the copies of content that the table has outside of records and values.
+// This part erases the copies of content that the table has outside of records and values.
 
 // eraseCopies follows an import, which can have erased restored records and values. It is safe to repeat.
 func (k *Calls) eraseCopies(ctx context.Context, items []admin.Item) error {

@@ -36,7 +36,7 @@ func (k *Calls) logOverruledDecline(record *onced.Record, response *onced.Respon
 		"route", record.Route, "tenant", record.Tenant, "key_digest", record.Digest())
 }
 
-// This file lists and erases the refused payments that the rows of orders keep.
+// This part lists and erases the refused payments that the rows of orders keep.
 
 // orderRows returns a page of the rows of orders. after is "" for the first one.
 func (k *Calls) orderRows(after onced.Key, limit int) (store.ListPage, error) {

@@ -15,7 +15,7 @@ import (
 // gets the response to the first.
 //
 // Equal requests compete for a lock, which is an internal record. Its holder makes the attempt, and completes the record with
-// the [Result]. The record's retention ends the sharing, so the clocks of the gateways do not matter.
+// the [KeylessResult]. The record's retention ends the sharing, so the clocks of the gateways do not matter.
 //
 // Safety never depends on the lock. If it is lost, another request becomes an attempt of its own, which the order's records
 // and its lookup allow or refuse.
@@ -27,7 +27,7 @@ const (
 	window   = time.Second     // how long a result is shared after its attempt
 	maxLease = 5 * time.Second // limits how long the lock of a dead gateway delays a request
 	maxWait  = time.Second     // of one call of Acquire
-	maxBody  = 512 << 10       // of Result.Response, so that its JSON fits in a record of the default size
+	maxBody  = 512 << 10       // of KeylessResult.Response, so that its JSON fits in a record of the default size
 )
 
 // InventKey invents the key for an attempt.

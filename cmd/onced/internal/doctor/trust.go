@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
-
 	"github.com/onced/onced/internal/admin"
 )
 
@@ -17,7 +15,7 @@ func (f *Facts) checkTrust(c *Check) {
 	}
 }
 
-// This file compares the secrets and the certificate authorities that the members of a cluster accept, and says how far a
+// This part compares the secrets and the certificate authorities that the members of a cluster accept, and says how far a
 // rotation has come.
 
 // TrustSummary describes the members' secrets or authorities.
@@ -58,7 +56,7 @@ func SummarizeTrust(members []admin.Member) (TrustSummary, bool) {
 		parts = append(parts, g.describe(len(members)))
 	}
 	if len(unknown) > 0 {
-		parts = append(parts, "unknown for "+trustSeries(unknown))
+		parts = append(parts, "unknown for "+series(unknown))
 	}
 	s := TrustSummary{Title: "cluster authority", Text: strings.Join(parts, "; ")}
 	if groups[0].Setting == admin.TrustSecret {
@@ -69,7 +67,7 @@ func SummarizeTrust(members []admin.Member) (TrustSummary, bool) {
 }
 
 func (g group) describe(members int) string {
-	subject, s := trustSeries(g.names), ""
+	subject, s := series(g.names), ""
 	if len(g.names) == 1 {
 		s = "s"
 	} else if len(g.names) == members {
@@ -78,7 +76,7 @@ func (g group) describe(members int) string {
 	if len(g.Accepts) == 1 {
 		return fmt.Sprintf("%s accept%s only %s", subject, s, g.Uses)
 	}
-	return fmt.Sprintf("%s use%s %s, and also accept%[2]s %[4]s", subject, s, g.Uses, trustSeries(g.Accepts[1:]))
+	return fmt.Sprintf("%s use%s %s, and also accept%[2]s %[4]s", subject, s, g.Uses, series(g.Accepts[1:]))
 }
 
 func next(groups []group, unknown []string) string {
@@ -94,7 +92,7 @@ func next(groups []group, unknown []string) string {
 	case first.Setting != admin.TrustSecret || len(first.Accepts) == 1: // A file can have several authorities for good.
 		return ""
 	case len(unknown) > 0:
-		return "start or upgrade " + trustSeries(unknown) + " with the same " + first.Setting
+		return "start or upgrade " + series(unknown) + " with the same " + first.Setting
 	}
 	return "remove the old secret with onced secret --remove-old FILE"
 }
@@ -108,5 +106,3 @@ func LackingTrust(members []admin.Member, id string) (names []string) {
 	}
 	return names
 }
-
-func trustSeries(words []string) string { return english.OxfordWordSeries(words, "and") }

@@ -25,8 +25,8 @@ import (
 	"github.com/onced/onced/internal/terminal"
 )
 
-// This file runs onced keys resolve --report. It reads the rows (reportrows.go), finds their records (reportmatch.go),
-// completes those, and lists the keys that did not run (remaining.go, evidence.go). It never releases a key.
+// This file runs onced keys resolve --report. It reads the rows, finds their records,
+// completes those, and lists the keys that did not run (remaining.go). It never releases a key.
 
 // reportFlags describe one file, so they do not come from the environment.
 type reportFlags struct {
@@ -147,7 +147,7 @@ func (p *report) summary() string {
 	return w.String()
 }
 
-// This file decides what each row of a report says, and builds its response.
+// This part decides what each row of a report says, and builds its response.
 
 // reportRow is a row whose operation has succeeded, or may have.
 type reportRow struct {
@@ -316,7 +316,7 @@ func (c *keysResolve) sampleBody(body []byte) []byte {
 	return placeholder.ReplaceAll(body, []byte("null"))
 }
 
-// This file finds the record that each row of a report means.
+// This part finds the record that each row of a report means.
 
 // findRecords compares the rows with all records, because a row can belong to a key that is completed or not selected.
 func (p *report) findRecords(k cli.KeyClient) error {
@@ -471,7 +471,7 @@ func (p *report) competes(r, other onced.Record) bool {
 	return sharesGuard || anyRoute || other.Route == r.Route
 }
 
-// This file finds out for which time a report proves that an operation without a row did not run. That time lies between
+// This part finds out for which time a report proves that an operation without a row did not run. That time lies between
 // two successes that the report has, because an export can lack its oldest or newest rows, whatever --covers says. A report
 // that lacks a success proves nothing, because it is filtered or cut off.
 

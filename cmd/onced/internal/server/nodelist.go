@@ -65,7 +65,7 @@ func (g *standaloneGateway) checkNodeList(ctx context.Context, list *nodeListChe
 	return "this gateway has no cluster, so protected requests fail: " + onced.AsProblem(err).Detail, seen
 }
 
-// This file compares the list of nodes of a standalone gateway with its cluster.
+// This part compares the list of nodes of a standalone gateway with its cluster.
 //
 // A list is wrong if an address belongs to another cluster, or if it covers no majority of the members. Every working
 // cluster has a majority, so only a list that covers one is sure to contain a working node.
@@ -101,7 +101,7 @@ type address struct {
 	balancer bool   // several nodes have responded in one check
 }
 
-// newNodeListChecker returns a Checker for the base URLs. token returns the current token, or "".
+// newNodeListChecker returns a checker for the base URLs. token returns the current token, or "".
 func newNodeListChecker(urls []string, transport http.RoundTripper, token func() string) *nodeListChecker {
 	c := &nodeListChecker{transport: transport, token: token}
 	for _, url := range urls {

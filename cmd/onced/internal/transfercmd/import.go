@@ -437,7 +437,7 @@ func describeItem(item admin.Item) string {
 	return "expired: retries are refused until the tombstone ends"
 }
 
-// This file reports what an import has left out, although no entry has failed.
+// This part reports what an import has left out, although no entry has failed.
 
 // noteIgnoredColumns names the columns of a table that the import has not read.
 func noteIgnoredColumns(w io.Writer, source importer.Source) {
