@@ -244,10 +244,12 @@ func TestEntryFromOlderLeader(t *testing.T) {
 func TestPurity(t *testing.T) {
 	allowedImports := map[string]bool{"cmp": true, "encoding/binary": true, "errors": true, "fmt": true, "slices": true, "strings": true,
 		"time": true, "github.com/onced/onced": true, "github.com/onced/onced/fsm/command": true, "github.com/onced/onced/internal/stored": true,
-		"github.com/cespare/xxhash/v2": true, "google.golang.org/protobuf/proto": true, "github.com/onced/onced/internal/pending": true}
+		"github.com/cespare/xxhash/v2": true, "google.golang.org/protobuf/proto": true,
+		"github.com/onced/onced/internal/admin": true, "github.com/onced/onced/internal/routelist": true,
+		"github.com/onced/onced/internal/redistable": true}
 	allowedFromTime := map[string]bool{"Duration": true, "Millisecond": true, "Second": true}
 	files, _ := filepath.Glob("*.go")
-	for _, file := range append(files, "../internal/stored/stored.go", "../internal/pending/pending.go") {
+	for _, file := range append(files, "../internal/stored/texts.go") {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}

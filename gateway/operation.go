@@ -18,7 +18,6 @@ import (
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tracehook"
@@ -166,7 +165,7 @@ func (o *operation) release() {
 
 // recordLog returns a logger that identifies a record.
 func (o *operation) recordLog(rec onced.Record) *slog.Logger {
-	return logs.WithRecord(o.log, o.id, rec)
+	return protect.WithRecord(o.log, o.id, rec)
 }
 
 // logUnknown logs that the operation may have happened.
@@ -175,7 +174,7 @@ func (o *operation) logUnknown(reason string) {
 }
 
 // consoleLink returns a log attribute with the address of the key in the web console, or none without a console.
-func (o *operation) consoleLink() slog.Attr { return logs.ConsoleLink(o.g.Console, o.id) }
+func (o *operation) consoleLink() slog.Attr { return protect.ConsoleLink(o.g.Console, o.id) }
 
 // logLeaseEnd logs that the running operation has lost its reservation, or is about to.
 func (o *operation) logLeaseEnd(err error, lost bool) {

@@ -159,11 +159,12 @@ func TestInstallOnce(t *testing.T) {
 // TestVerdicts runs real packages through scripts/test. An inconclusive test must block the run, and hide no failure.
 func TestVerdicts(t *testing.T) {
 	const (
-		missed       = `verdict.Inconclusive(t, "no kill has hit");`
+		missed       = `testenv.Inconclusive(t, "no kill has hit");`
 		inconclusive = "  vet: a.TestIt: no kill has hit\n"
 	)
 	dir := checkout(t)
-	if err := os.CopyFS(filepath.Join(dir, "verdict"), os.DirFS("../internal/verdict")); err != nil {
+	verdict, err := os.ReadFile("../lab/testenv/verdict.go")
+	if err != nil {
 		t.Fatal(err)
 	}
 	write := func(name, text string) {
@@ -172,6 +173,7 @@ func TestVerdicts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	write("testenv/verdict.go", string(verdict))
 	write("go.mod", "module sample\ngo 1.27\n")
 	for _, c := range []struct {
 		name, a, b, flags, shown string
@@ -186,8 +188,8 @@ func TestVerdicts(t *testing.T) {
 		{name: "timeout", a: missed + "select {}", flags: "-timeout=1s", shown: "test timed out", code: 1},
 	} {
 		for name, body := range map[string]string{"a": c.a, "b": c.b} {
-			write(name+"/it_test.go", `package it; import ("testing"; "sample/verdict")
-				func TestMain(m *testing.M) { verdict.Run(m, nil) }
+			write(name+"/it_test.go", `package it; import ("testing"; "sample/testenv")
+				func TestMain(m *testing.M) { testenv.RunWithVerdict(m, nil) }
 				func TestIt(t *testing.T) { `+body+` }`)
 		}
 		write("scripts/lib/checks.sh", "check_vet() { row='vet ci untimed - - "+c.flags+" ./a ./b'; run_suite; }")

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -79,8 +80,7 @@ func compareLogs(t *testing.T, logs int) {
 // startRelease runs this test in the source of the release, and returns its transcript.
 func startRelease(t *testing.T) *bufio.Scanner {
 	t.Logf("building %s", release)
-	dir := filepath.Join(testenv.Source(t, release), "e2e", "differential")
-	must(t, os.CopyFS(dir, os.DirFS(".")))
+	dir := copyInto(t, testenv.Source(t, release))
 	// With -trimpath, Go would compile all dependencies again.
 	build := exec.Command("go", "test", "-c", "-tags=e2e,long", "-vet=off", "-o", "release.test")
 	build.Dir, build.Stderr = dir, os.Stderr
@@ -94,6 +94,31 @@ func startRelease(t *testing.T) *bufio.Scanner {
 	lines := bufio.NewScanner(out)
 	lines.Buffer(make([]byte, 64<<10), 64<<20)
 	return lines
+}
+
+// The release has these packages, and some names of package stored, in its root package.
+var inReleaseRoot = regexp.MustCompile(`"(github.com/onced/onced)/internal/(admin|routelist|redistable)"`)
+
+const storedInReleaseRoot = `package stored
+import "github.com/onced/onced"
+const InternalScope, TagMark, TagLength = onced.InternalScope, onced.TagMark, onced.TagLength
+var StepKey, StepSeed = onced.StepKey, onced.StepSeed
+`
+
+// copyInto copies this package into the source of the release, and returns its directory there.
+func copyInto(t *testing.T, source string) string {
+	dir := filepath.Join(source, "e2e", "differential")
+	must(t, os.RemoveAll(dir))
+	must(t, os.Mkdir(dir, 0o700))
+	files, err := filepath.Glob("*.go")
+	must(t, err)
+	for _, file := range files {
+		code, err := os.ReadFile(file)
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(dir, file), inReleaseRoot.ReplaceAll(code, []byte(`$2 "$1"`)), 0o600))
+	}
+	must(t, os.WriteFile(filepath.Join(source, "internal", "stored", "root.go"), []byte(storedInReleaseRoot), 0o600))
+	return dir
 }
 
 // checkEvents verifies that the logs have reached what is new at the latest feature levels.

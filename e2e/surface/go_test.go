@@ -164,6 +164,17 @@ func (api goAPI) hasAnywhere(name string) bool {
 // goName matches a name such as client.Step, Config.Nodes, or Wait.
 var goName = regexp.MustCompile(`(?:\b(?:onced|client|clienttest)\.)?\b[A-Z]\w*(?:\.[A-Z]\w*)?`)
 
+// lookAlikes are words of the manual that do not mean the Go name that the release also had.
+var lookAlikes = []string{"API", "Location", "Members", "Redis", "Running", "onced.Route"}
+
+// removedFromGo contains the names that are gone on purpose. The changelog must have a step for each. The fields of
+// Client were those of its embedded Config.
+var removedFromGo = []string{
+	"client.Options.Tenant",
+	"client.Client.Logger", "client.Client.Nodes", "client.Client.OnUnknown",
+	"client.Client.Tenant", "client.Client.Timeout", "client.Client.Token",
+}
+
 // TestGoNames takes a name in the manual for one of Go if the release's packages have it.
 func TestGoNames(t *testing.T) {
 	released := testenv.Source(t, release)
@@ -174,6 +185,9 @@ func TestGoNames(t *testing.T) {
 		for _, name := range goName.FindAllString(strings.Join(code, "\n"), -1) {
 			shown[name] = true
 		}
+	}
+	for _, name := range lookAlikes {
+		delete(shown, name)
 	}
 
 	// The manual leaves out the package in Config.Nodes, and also the type in Wait. Such a member must stay in each type
@@ -199,7 +213,7 @@ func TestGoNames(t *testing.T) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		if !current.has(name) {
+		if !current.has(name) && !slices.Contains(removedFromGo, name) {
 			t.Errorf("the manual shows %s, which is gone", name)
 		}
 	}

@@ -96,7 +96,7 @@ func TestAssessRoutes(t *testing.T) {
 		next.Gap = routelist.Gap{Cause: routelist.GapChange, Since: now, QuietAt: now, Until: now + 60_000}
 	}
 	guard := func(name string) {
-		old.Settings, old.Lookup = append(old.Settings, routelist.RouteSetting{name, "order"}), true
+		old.Settings, old.Lookup = append(old.Settings, routelist.RouteSetting{Name: name, Value: "order"}), true
 	}
 	after := func(ms, keysLast onced.Instant) {
 		l.Now, l.Gap, old.GuardedUntil = now+ms, routelist.Gap{}, now+ms+keysLast
@@ -138,7 +138,7 @@ func TestAssessRoutes(t *testing.T) {
 		}, `healthy\n.*\nwarning: .{0,200}96 more routes.*` + end},
 	} {
 		route := func(scope string) routelist.Route {
-			return routelist.Route{Service: "a", Name: "POST /pay", Match: "POST /pay", Settings: []routelist.RouteSetting{{"scope", scope}}}
+			return routelist.Route{Service: "a", Name: "POST /pay", Match: "POST /pay", Settings: []routelist.RouteSetting{{Name: "scope", Value: scope}}}
 		}
 		l = routelist.RouteList{Now: now, Checked: true, Routes: []routelist.RouteState{
 			{Route: route("1"), ID: "1", Status: routelist.RouteActive, SeenAt: now - 1, LiveUntil: 2 * now},

@@ -8,7 +8,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 )
@@ -95,7 +94,7 @@ func (s Settler) record(ctx context.Context, rec onced.Record, f Finding) bool {
 // now is the cluster's time before the lookup, because "not found" means nothing while the attempt may be running.
 func (s Settler) findOutcome(ctx context.Context, q *Query, rec onced.Record, now onced.Instant) (*onced.Response, Result) {
 	response, err := q.Send(ctx, rec, rec.Subject != nil)
-	log, link := logs.WithRecord(q.Log, q.ID, rec), logs.ConsoleLink(s.Console, q.ID)
+	log, link := protect.WithRecord(q.Log, q.ID, rec), protect.ConsoleLink(s.Console, q.ID)
 	switch {
 	case err != nil:
 		log.Warn("gateway: the lookup did not settle the outcome", "reason", err, link)
@@ -142,14 +141,14 @@ func (s Settler) MayFindOther(ctx context.Context, q *Query) bool {
 		return false
 	}
 	q.Log.Warn("gateway: the lookup found a rejected key, perhaps for another account; settle the key, or set lookup_by_account if the lookup tells accounts apart",
-		logs.ConsoleLink(s.Console, q.ID))
+		protect.ConsoleLink(s.Console, q.ID))
 	return true
 }
 
 // leaveToOperator gives stored.AmbiguousAtGateway to a record whose holder failed before it had asked the service.
 func (s Settler) leaveToOperator(ctx context.Context, q *Query, rec onced.Record) {
-	log := logs.WithRecord(q.Log, q.ID, rec)
-	log.Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, logs.ConsoleLink(s.Console, q.ID))
+	log := protect.WithRecord(q.Log, q.ID, rec)
+	log.Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, protect.ConsoleLink(s.Console, q.ID))
 	if _, err := s.Keeper.Complete(ctx, onced.CompleteRequest{ID: q.ID, Token: rec.Token, Unknown: true, Reason: stored.AmbiguousAtGateway}); err != nil {
 		q.Log.Debug("gateway: storing the reason for an unknown outcome failed; the next lookup tries again", "error", err)
 	}

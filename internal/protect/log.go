@@ -1,4 +1,4 @@
-package logs
+package protect
 
 import (
 	"log/slog"
