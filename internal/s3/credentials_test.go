@@ -59,6 +59,20 @@ func TestSavedFiles(t *testing.T) {
 	saved.Each(t, "credentials", text, func(t *testing.T, path string) { wantKeys(t, newClient(t, withFile(path)), "id a/b+c token==") })
 }
 
+// TestUntidyProfiles has files that release 1.3.0 accepts.
+func TestUntidyProfiles(t *testing.T) {
+	for text, want := range map[string]string{
+		"[other]\nregion: eu-west-1\n" + profile("a", "b", "c"):               "a b c",
+		profile("a", "b", "c") + "s3 =\n  max_concurrent_requests = 20\n":     "a b c",
+		profile("a", "b;#", "c\t; a note"):                                    "a b;# c",
+		profile("a", "b", "; none"):                                           "a b",
+		profile("a", "b", "") + "aws_session_token = c\n":                     "a b c",
+		"[ profile default ]\naws_access_key_id='a'\naws_secret_access_key=b": "a b",
+	} {
+		wantKeys(t, newClient(t, withFile(newFile(t, text))), want)
+	}
+}
+
 func TestProfile(t *testing.T) {
 	t.Setenv("AWS_PROFILE", "backups")
 	path := newFile(t, profile("no", "no", "no")+"[backups]\naws_access_key_id = id\naws_secret_access_key = secret\n")
@@ -72,7 +86,7 @@ func TestUnusableCredentials(t *testing.T) {
 		"[prod]\naws_access_key_id = hidden\n":               "name another one in AWS_PROFILE",
 		"[default]\naws_access_key_id = hidden":              "needs aws_access_key_id and aws_secret_access_key",
 		"[default]\ncredential_process = hidden":             "does not use instance roles or assume a role",
-		`{"AccessKeyId": "hidden"}`:                          ": expected [default]",
+		`{"AccessKeyId": "hidden"}`:                          `has no profile "default"`,
 		"export AWS_ACCESS_KEY_ID=hidden":                    ": expected [default]",
 		profile("a", "b", "wrapped\nhidden"):                 ": expected [default]",
 		profile("a", "b", "wrapped\nhidden=="):               ": expected [default]",

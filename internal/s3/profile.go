@@ -12,17 +12,19 @@ import (
 )
 
 var profileFormat = ini.LoadOptions{
-	InsensitiveKeys:            true,
-	KeyValueDelimiters:         "=",
-	SpaceBeforeInlineComment:   true,
-	IgnoreContinuation:         true,
-	AllowShadows:               true, // so that a repeated setting can be refused
-	AllowDuplicateShadowValues: true,
-	AllowNonUniqueSections:     true,
+	InsensitiveKeys:         true,
+	KeyValueDelimiters:      "=",
+	IgnoreInlineComment:     true, // A secret can contain ; and #.
+	IgnoreContinuation:      true,
+	SkipUnrecognizableLines: true, // They can belong to other programs.
+	AllowShadows:            true, // so that a repeated setting can be refused
 }
 
-// wrappedValue matches the rest of a token that an editor has wrapped. It would look like a setting without a value.
-var wrappedValue = regexp.MustCompile(`^[a-z0-9+/]+==?$`)
+var (
+	semicolonComment = regexp.MustCompile(`(?m)(^|[ \t]+);.*`)
+	// wrappedValue matches a key or a token that an editor has wrapped. The parser would ignore its rest.
+	wrappedValue = regexp.MustCompile(`(?mi)^aws_\w+ *=.*\n[a-z0-9+/]+=*$`)
+)
 
 // readProfile returns the keys of a profile in a file with the format of ~/.aws/credentials. Its errors do not quote the
 // file, so they omit those of the parser.
@@ -33,33 +35,30 @@ func readProfile(path, profile string) (keys, error) {
 	if err != nil {
 		return keys{}, err
 	}
-	malformed := fmt.Errorf("%s: expected [%s] and then lines such as aws_access_key_id = KEY", path, profile)
-	file, err := ini.LoadSources(profileFormat, []byte(strings.Join(usertext.Lines(text), "\n")))
-	if err != nil || len(file.Sections()[0].Keys()) > 0 { // That section has the lines before the first header.
-		return keys{}, malformed
-	}
-	var settings []*ini.Key
-	var found bool
-	for _, section := range file.Sections()[1:] {
-		if strings.TrimPrefix(strings.TrimSpace(section.Name()), "profile ") == profile {
-			found = true
-			settings = append(settings, section.Keys()...)
-		}
+	text = semicolonComment.ReplaceAll([]byte(strings.Join(usertext.Lines(text), "\n")), nil)
+	file, err := ini.LoadSources(profileFormat, text)
+	if err != nil || wrappedValue.Match(text) || len(file.Section("").Keys()) > 0 { // These precede the first header.
+		return keys{}, fmt.Errorf("%s: expected [%s] and then lines such as aws_access_key_id = KEY", path, profile)
 	}
 	var k keys
-	fields := map[string]*string{"aws_access_key_id": &k.id, "aws_secret_access_key": &k.secret, "aws_session_token": &k.token}
-	for _, setting := range settings {
-		name, value := setting.Name(), setting.Value()
-		switch field := fields[name]; {
-		case field == nil && wrappedValue.MatchString(name+"="+value):
-			return keys{}, malformed
-		case field == nil:
-		case *field != "" || len(setting.ValueWithShadows()) > 1:
-			return keys{}, fmt.Errorf("%s: the profile %q has %s twice; remove the old one", path, profile, name)
-		case strings.ContainsFunc(value, func(c rune) bool { return c <= ' ' || c >= unicode.MaxASCII }):
-			return keys{}, fmt.Errorf("%s: %s contains a space or a character that is not ASCII; copy it again", path, name)
-		default:
-			*field = value
+	var found bool
+	names := []string{"aws_access_key_id", "aws_secret_access_key", "aws_session_token"}
+	for _, section := range file.Sections() {
+		if strings.TrimPrefix(strings.TrimSpace(section.Name()), "profile ") != profile {
+			continue
+		}
+		found = true
+		for i, field := range []*string{&k.id, &k.secret, &k.token} {
+			name := names[i]
+			for _, value := range section.Key(name).ValueWithShadows() {
+				if *field != "" {
+					return keys{}, fmt.Errorf("%s: the profile %q has %s twice; remove the old one", path, profile, name)
+				}
+				if strings.ContainsFunc(value, func(c rune) bool { return c <= ' ' || c >= unicode.MaxASCII }) {
+					return keys{}, fmt.Errorf("%s: %s contains a space or a character that is not ASCII; copy it again", path, name)
+				}
+				*field = value
+			}
 		}
 	}
 	switch {
