@@ -20,14 +20,14 @@ import (
 
 // The calls between nodes. Bodies are sequences of varints unless stated otherwise.
 const (
-	pathPropose   = "/cluster/internal/propose" // a frame of commands for the leader
-	pathReadIndex = "/cluster/read-index"       // returns the leader's applied index, term, and time
-	pathClock     = "/cluster/internal/clock"   // returns a clock.Answer
-	pathTerm      = "/cluster/term"             // returns the node's term and the last index of its log
-	pathChecksum  = "/cluster/checksum"         // see checksums.handle
-	pathState     = "/cluster/state"            // returns a memberState in JSON; see memberNotices.revisions for the request
-	pathReplays   = "/cluster/replays"          // returns the admin.Replays of an onced.ID, both in JSON
-	pathFull      = "/cluster/full"             // tells a member that the cluster is full; see handleSpace
+	pathPropose   = "/cluster/propose"    // a frame of commands for the leader
+	pathReadIndex = "/cluster/read-index" // returns the leader's applied index, term, and time
+	pathClock     = "/cluster/clock"      // returns a clock.Answer
+	pathTerm      = "/cluster/term"       // returns the node's term and the last index of its log
+	pathChecksum  = "/cluster/checksum"   // see checksums.handle
+	pathState     = "/cluster/state"      // returns a memberState in JSON; see memberNotices.revisions for the request
+	pathReplays   = "/cluster/replays"    // returns the admin.Replays of an onced.ID, both in JSON
+	pathFull      = "/cluster/full"       // tells a member that the cluster is full; see handleSpace
 
 	// These calls also work before the nodes have formed a cluster.
 	pathDiagnose  = "/cluster/diagnose"   // returns an admin.NodeDiagnosis in JSON
