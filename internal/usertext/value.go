@@ -124,6 +124,11 @@ var (
 	unmarkedBigEndian    = regexp.MustCompile(`^(\x00[\x01-\x7f]){2}`)
 )
 
+// IsUTF16 reports whether content begins like UTF-16, with or without a mark.
+func IsUTF16(content []byte) bool {
+	return HasUTF16Mark(content) || unmarkedLittleEndian.Match(content) || unmarkedBigEndian.Match(content)
+}
+
 func withoutComments(text []byte) []byte {
 	var kept []string
 	for _, line := range Lines(text) {

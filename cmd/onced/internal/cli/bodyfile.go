@@ -33,7 +33,7 @@ func ReadBodyFile(path string, h http.Header) ([]byte, error) {
 	switch {
 	case !isForm && !isJSON:
 		isText := mediaType == "" || strings.HasPrefix(mediaType, "text/")
-		if isText && usertext.HasUTF16Mark(content) {
+		if isText && usertext.IsUTF16(content) {
 			return nil, fmt.Errorf("%s is in UTF-16; save it as UTF-8, or set a Content-Type with charset=utf-16", path)
 		}
 		return content, nil

@@ -73,6 +73,7 @@ func TestSavedBody(t *testing.T) {
 		{keysResolve{Body: csv}, "text/csv", csv},
 		{keysResolve{Body: "@ann"}, "text/plain", "@ann"},
 		{keysResolve{BodyFile: writeFile(t, string(saved.Forms("ok")["PowerShell"]))}, "text/plain", "is in UTF-16"},
+		{keysResolve{BodyFile: writeFile(t, "{\x00}\x00")}, "", "is in UTF-16"},
 		{keysResolve{BodyFile: writeFile(t, "\"Zo\xeb\"")}, "application/json", "is not valid UTF-8"},
 		{keysResolve{Body: "\ufeff{}\r"}, "application/json", "byte order mark"},
 		{keysResolve{Body: "Zo\ufffd"}, "text/plain", "not UTF-8"},
