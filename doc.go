@@ -1,5 +1,5 @@
 // Package onced defines the domain of onced, a cluster that makes a sensitive HTTP operation happen
-// once, however often a client sends the request.
+// once, however often a client sends the request. Most programs use it through package client.
 //
 // A client gives every operation an idempotency [Key]. Before a server runs the operation, it
 // reserves the key, and afterwards it stores the response:
@@ -19,10 +19,10 @@
 // depend only on this interface, so they work with either.
 //
 // The table has one [Record] for each key in use. The record's [Token] proves who holds the
-// reservation. Package fsm implements the state transitions, which docs/spec.md specifies.
+// reservation. docs/spec.md specifies the state transitions.
 //
 // [Subject] and [Payment] relate the keys of one order, a [Lookup] settles an unknown outcome, and a [Step] or a [Call]
-// lets an operation resume. Most programs use these through package client.
+// lets an operation resume.
 //
 // This package imports only the standard library and does no I/O.
 package onced

@@ -22,9 +22,9 @@ import (
 // Defaults of Config.
 const (
 	DefaultNode             = "http://127.0.0.1:8480"
-	DefaultTimeout          = remote.DefaultTimeout
-	DefaultTryTimeout       = remote.DefaultTryTimeout
-	DefaultMaxResponseBytes = remote.DefaultMaxResponseBytes
+	DefaultTimeout          = remote.DefaultTimeout          // 30 seconds
+	DefaultTryTimeout       = remote.DefaultTryTimeout       // 5 seconds
+	DefaultMaxResponseBytes = remote.DefaultMaxResponseBytes // 64 MiB
 )
 
 // Config configures a Client. With the zero value, the nodes and the token come from the environment.

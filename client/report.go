@@ -107,7 +107,7 @@ func (t *tally) close(ctx context.Context) {
 	}
 }
 
-// send sends the warnings in a report of their own, because older nodes refuse it, and then the counts.
+// send sends the warnings, and then the counts. Only the counts need a confirmation.
 func (t *tally) send(ctx context.Context) {
 	t.sending.Lock()
 	defer t.sending.Unlock()

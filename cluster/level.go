@@ -20,8 +20,8 @@ import (
 const levelInterval = time.Second
 
 // errLowLevel is why a node serves no writes below admin.MinLevel.
-var errLowLevel = fmt.Errorf("the cluster has not reached feature level %d: if this lasts, stop each node that runs a release before %s, "+
-	"and start it with this release; see %s", admin.MinLevel, admin.OldestRelease, admin.UpgradeGuide)
+var errLowLevel = fmt.Errorf("the cluster has not reached feature level %d: if this lasts, start or remove each member that is down, "+
+	"and restart each node before %s with this release; see %s", admin.MinLevel, admin.OldestRelease, admin.UpgradeGuide)
 
 // featureLevel returns the cluster's feature level according to this node's table.
 func (n *Node) featureLevel() uint32 { return n.table.Meta().FeatureLevel() }

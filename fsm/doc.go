@@ -29,7 +29,7 @@
 //
 // During an upgrade, nodes of two releases apply the same entries. Each release must therefore apply an
 // entry of a given version in the same way. The version is the cluster's feature level, which the leader
-// raises when all members support a higher one. Every change to the log or the table increases [Version]:
+// raises when the members support a higher one. Every change to the log or the table increases [Version]:
 //
 //   - A change of what a command does, such as a new field in a Row, takes effect only in entries of the
 //     new version.

@@ -53,7 +53,8 @@ const quietRounds = 3
 var errLowLevel = onced.Problemf(onced.CodeUnavailable,
 	"the cluster's feature level is too low; start all its nodes, and upgrade them to 1.3.0 or later")
 
-// checkLevel refuses the list of a cluster that cannot judge every kind of route. Orders came last.
+// checkLevel refuses the list of a cluster that cannot judge every kind of route. Orders came last, at level 9.
+// A cluster from that level on serves a gateway safely.
 func checkLevel(l *routelist.RouteList) error {
 	if !l.Orders {
 		return errLowLevel

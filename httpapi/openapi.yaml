@@ -2035,7 +2035,7 @@ components:
         commit_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
         applied_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
         last_snapshot_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
-        feature_level: {type: integer, format: int64, description: The feature level of the cluster. It rises when all members support a higher one. A release that does not support it cannot run in the cluster.}
+        feature_level: {type: integer, format: int64, description: The feature level of the cluster. It rises when the members support a higher one. A release that does not support it cannot run in the cluster.}
         encryption: {$ref: '#/components/schemas/Encryption', description: The encryption keys. Missing if no member has one.}
         health: {type: string, x-extensible-enum: [healthy, degraded, no_majority], description: '`healthy`, `degraded` if there are `problems`, or `no_majority` if protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}

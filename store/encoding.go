@@ -24,7 +24,7 @@ import (
 //	d at(8) tenant 0 scope 0 key 0 owner          empty; exists while a canceled owner is due at a time
 //	x tenant 0 scope 0 key 0 owner                the time until which the owner is remembered as canceled
 //	i prefix(8) tenant 0 scope 0 key              empty; exists while the row has a label whose value has the prefix
-//	i prefix(8) 255 tenant 0 digest               the row of a guard; see labels.go
+//	i prefix(8) 255 tenant 0 digest               the row of a guard; see list.go
 //	n tenant                                      counts
 //	a number(8)                                   a decision of an operator
 //	k tenant 0 scope 0 key 0 number(8)            a copy of the decision, to list those about a key

@@ -52,7 +52,7 @@ func NewMemoryClient() *MemoryClient {
 
 // Stage says which operation or step StageUnknown applies to.
 type Stage struct {
-	Account string // as the option Tenant returns it, or the option Account
+	Account string // as in the option Account
 	Scope   string
 	Step    string // "" = the operation itself
 }

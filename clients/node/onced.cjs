@@ -8015,7 +8015,7 @@ class Warnings {
     }, delay)).unref()
   }
 
-  /** Sends the warnings separately, because older nodes refuse them. A failure is not logged, because its content is. */
+  /** Sends the warnings, and then the counts. A failure is not logged, because its content is. */
   async #report() {
     const send = (/** @type {object} */ report) => this.#client.reportMistakes?.(report, this.#closed.signal).catch(() => false)
     if (this.#current.size > 0) {

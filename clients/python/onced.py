@@ -6177,7 +6177,7 @@ class _Reports:
             self.news.wait(_REPORT_INTERVAL)
 
     def report(self) -> None:
-        """Sends the warnings separately, because older nodes refuse them. It keeps counts that no node has confirmed."""
+        """Sends the warnings, and then the counts. It keeps counts that no node has confirmed."""
         with self.lock:
             warnings = [{"kind": kind, "subject": subject} for (kind, subject), applies in self.warnings.items() if applies]
             counts = dict(self.unmatched.most_common(_MAX_ENTRIES))

@@ -40,7 +40,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 		case !m.Down():
 			s.checkMember(m, now)
 		case m.NotReady == NotMigrated:
-			s.addProblem("%s still runs onced 0.1.0: stop it, and run onced migrate; see docs/upgrade.md#from-010", m.ID)
+			s.addProblem("%s still runs onced 0.1.0: stop it, and run onced migrate; see docs/upgrade-old.md#from-010", m.ID)
 		case m.NotReady == NotTrusted:
 			s.addProblem("%s and %s cannot connect, because their cluster secrets or authorities differ, or a certificate is invalid: "+
 				"restart no other node, and see docs/rotation.md#if-a-step-is-wrong", s.NodeID, m.ID)

@@ -23,7 +23,7 @@ const (
 	DefaultMaxResponseBytes = 64 << 20
 )
 
-// Config configures a Client. The fields of Config with the same names are documented there, but nothing here comes
+// Config configures a Client. client.Config documents the fields with the same names, but nothing here comes
 // from the environment.
 type Config struct {
 	Nodes            []string
@@ -92,7 +92,7 @@ func CheckToken(token string) error {
 	return nil
 }
 
-// Client calls the HTTP API of a cluster. It is safe for concurrent use. Client describes its rules for users.
+// Client calls the HTTP API of a cluster. It is safe for concurrent use. client.Client describes its rules for users.
 type Client struct {
 	Config
 	nodes     []string

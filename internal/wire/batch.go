@@ -205,8 +205,7 @@ type Call struct {
 	Body        []byte // of the individual call, with at least one field
 }
 
-// EncodeBatch returns the body of a batch call. The nodes of earlier releases refuse each operation that has a tenant or
-// a route digest.
+// EncodeBatch returns the body of a batch call.
 func EncodeBatch(calls []Call) []byte {
 	size := len(`{"operations":[]}`)
 	for _, c := range calls {
