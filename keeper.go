@@ -57,29 +57,6 @@ type Keeper interface {
 	List(ctx context.Context, r ListRequest) (ListResult, error)
 }
 
-// Defaults and limits of requests (spec §5).
-const (
-	DefaultLease     = 30 * time.Second
-	MinLease         = 100 * time.Millisecond
-	MaxLease         = 24 * time.Hour
-	DefaultRetention = 24 * time.Hour
-	MinRetention     = time.Second
-	MaxRetention     = 400 * 24 * time.Hour
-	MaxTombstone     = 400 * 24 * time.Hour
-	MaxWait          = 60 * time.Second
-	MaxFingerprint   = 256     // bytes
-	MaxOwner         = 64      // bytes
-	MaxOwnerSuffix   = 32      // bytes
-	MaxCheckpoint    = 4 << 10 // bytes
-	MaxReason        = 1 << 10 // bytes
-	MaxRoute         = 256     // bytes
-	MaxRouteDigest   = 16      // bytes
-	MaxService       = 64      // bytes
-	MaxRequestLine   = 1 << 10 // bytes
-	MaxListLimit     = 1000
-	DefaultListLimit = 100
-)
-
 // ReserveRequest contains the arguments of Keeper.Reserve.
 type ReserveRequest struct {
 	ID

@@ -3,7 +3,7 @@
 //
 // # Request path
 //
-//  1. [Gateway.ServeHTTP] serves the gateway's own paths (status.go), and finds the route for all
+//  1. [Gateway.ServeHTTP] serves the gateway's own paths (asyncstatus.go), and finds the route for all
 //     other requests ([routes.Settings.Match]). pass forwards requests that are not protected
 //     (unprotected.go).
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
@@ -13,7 +13,7 @@
 //     internal/admission decides whether a refused request waits for another round. If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
 //     also asks the service before a reservation counts. If a token identifies the account,
-//     the gateway then looks for the key under other issuers (account.go).
+//     the gateway then looks for the key under other issuers (accountchanges.go).
 //  4. The result is a replay (replay.go), an error, or a reservation. start runs the operation. If
 //     the client prefers an asynchronous response, it sends 202 (async.go).
 //  5. run sends the request to the upstream once and receives the response (run.go). finish records the

@@ -123,7 +123,7 @@ type Gateway struct {
 	async           chan struct{} // one element for each running asynchronous operation
 	decoding        chan struct{} // has an element while earlierFingerprints decodes a body
 
-	cookieChanges atomic.Bool // the response to a protected request has replaced the account's cookie (account.go)
+	cookieChanges atomic.Bool // the response to a protected request has replaced the account's cookie (accountchanges.go)
 	cookieRotates atomic.Bool // the response to an unprotected request has done so
 
 	// closing ends when a shutdown begins. Requests then stop waiting for other requests.

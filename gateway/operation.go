@@ -247,7 +247,7 @@ func (o *operation) observe(outcome Outcome, status int) {
 //   - redirects, which package protect stores.
 //
 // They never determine whether an operation runs. Only the operation's own record does. The notes of
-// account.go and of package issuers differ: they have their own tenant, and lead to the records that prevent an operation.
+// accountchanges.go and of package issuers differ: they have their own tenant, and lead to the records that prevent an operation.
 const (
 	releasedRetention  = 10 * time.Minute
 	releasedRetryPause = 100 * time.Millisecond
