@@ -4,7 +4,11 @@ go 1.27.0
 
 replace github.com/onced/onced => ../..
 
-require github.com/go-json-experiment/json v1.27.2 // indirect
+require (
+	github.com/HdrHistogram/hdrhistogram-go v1.4.0 // indirect
+	github.com/go-json-experiment/json v1.27.2 // indirect
+	golang.org/x/text v0.45.0 // indirect
+)
 
 require (
 	github.com/chromedp/cdproto v0.162.8
