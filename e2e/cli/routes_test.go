@@ -110,6 +110,6 @@ func TestRoutesOfOldCluster(t *testing.T) {
 	}))
 	defer node.Close()
 	for _, command := range []string{"routes", "routes accept --yes", "gap end --yes"} {
-		rig.WantOutput(t, nil, command+" --nodes "+node.URL, rig.ExitRefused, "upgrade all nodes")
+		rig.WantOutput(t, nil, command+" --nodes "+node.URL, rig.ExitFailed, "upgrade all nodes")
 	}
 }

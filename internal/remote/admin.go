@@ -110,14 +110,14 @@ var _ routelist.RouteTable = (*Client)(nil)
 // ListRoutes implements routelist.RouteTable.
 func (c *Client) ListRoutes(ctx context.Context) (list routelist.RouteList, err error) {
 	err = c.doPlain(ctx, &request{method: http.MethodGet, path: "/v1/routes"}, &list)
-	return list, err
+	return list, explainOldNode(err)
 }
 
 // ClaimRoutes implements routelist.RouteTable.
 func (c *Client) ClaimRoutes(ctx context.Context, claims []routelist.RouteClaim) (list routelist.RouteList, err error) {
 	body := wire.EncodePlain(wire.Claims{Routes: claims})
 	err = c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes", body: body}, &list)
-	return list, err
+	return list, explainOldNode(err)
 }
 
 // AcceptRoutes implements routelist.RouteTable.

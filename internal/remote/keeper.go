@@ -338,14 +338,15 @@ func (r *request) markByLookup(byLookup bool) {
 	}
 }
 
-var unknownField = regexp.MustCompile(`"(lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown`)
+var unknownToOldNode = regexp.MustCompile(
+	`"(lookup|steps?|labels|once_per|one_at_a_time|observe_guards|pays|operation)" is unknown|/v1/routes"? does not exist`)
 
-// explainOldNode replaces the error of a node that does not know a field of a reserve, which would blame the request.
+// explainOldNode replaces the error of a node that does not know routes, or a field of a reserve, which would blame the request.
 func explainOldNode(err error) error {
 	if onced.CodeOf(err) != onced.CodeInvalidRequest {
 		return err
 	}
-	if unknown := unknownField.FindString(onced.AsProblem(err).Detail); unknown != "" {
+	if unknown := unknownToOldNode.FindString(onced.AsProblem(err).Detail); unknown != "" {
 		return protect.NodeTooOld(unknown)
 	}
 	return err
