@@ -110,8 +110,8 @@ paths:
         The call can be repeated as long as the record or its tombstone exists. It continues if the client disconnects.
 
         With `pays`, a response with the status 408 or a 5xx counts as an unknown outcome, unless it has the header
-        `Onced-Outcome: executed` or `declined`. The call then returns `200` with the state `unknown`. This applies from
-        feature level 11, and not to gateways and middleware (§3.19).
+        `Onced-Outcome: executed` or `declined`. The call then returns `200` with the state `unknown`. This does not apply
+        to gateways and middleware (§3.19).
       parameters:
         - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {type: string, enum: ['true']}}
       requestBody:
@@ -711,7 +711,7 @@ paths:
       operationId: gap_start
       tags: [operator]
       summary: Start a gap for routes whose requests ran without a record.
-      description: The call follows §3.12, needs feature level 12, is safe to repeat, and is audited.
+      description: The call follows §3.12, is safe to repeat, and is audited.
       requestBody:
         required: true
         content:
@@ -2415,7 +2415,7 @@ components:
         name: {type: string, description: 'The name of the token, as the audit log shows it.'}
         roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
         tenant: {type: string, description: Required for the `client` role. It limits the `support` role to one tenant.}
-        default_tenant: {type: string, description: 'The tenant of calls that name none, for the `gateway`, `operator`, and `backup` roles. It needs feature level 12.'}
+        default_tenant: {type: string, description: 'The tenant of calls that name none, for the `gateway`, `operator`, and `backup` roles.'}
         expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
         token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
     TokenRevokeRequest:

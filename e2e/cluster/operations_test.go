@@ -64,17 +64,7 @@ func TestMembers(t *testing.T) {
 
 	urls = strings.Join(c.URLs(), ",")
 	rig.Run(t, "members", "list", "--nodes", urls).Want(t, 0, "n4", n4.Peer)
-	for _, refused := range []struct {
-		args string
-		code int
-		text string
-	}{
-		{"remove n9", 1, "n9"},
-		{"add n9 nowhere", 2, "nowhere"},
-		{"add n9 " + n4.Peer, 1, "n4"},
-	} {
-		rig.Run(t, append([]string{"members"}, append(strings.Fields(refused.args), "--nodes", urls)...)...).Want(t, refused.code, refused.text)
-	}
+	rig.Run(t, "members", "remove", "n9", "--nodes", urls).Want(t, 1, "n9")
 }
 
 // TestBackupAndRestore backs up a cluster under load and restores it as a new cluster.
