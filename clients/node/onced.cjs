@@ -8276,4 +8276,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.f44fc6c12e512657')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.f3007a4755ea089c')] ??= module.exports
