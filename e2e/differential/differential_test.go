@@ -108,8 +108,7 @@ var StepKey, StepSeed = onced.StepKey, onced.StepSeed
 // copyInto copies this package into the source of the release, and returns its directory there.
 func copyInto(t *testing.T, source string) string {
 	dir := filepath.Join(source, "e2e", "differential")
-	must(t, os.RemoveAll(dir))
-	must(t, os.Mkdir(dir, 0o700))
+	must(t, os.MkdirAll(dir, 0o700))
 	files, err := filepath.Glob("*.go")
 	must(t, err)
 	for _, file := range files {
