@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -78,5 +79,14 @@ func extract(commit string) (string, error) {
 	if err := os.CopyFS(dir, files); err != nil {
 		return "", err
 	}
-	return dir, os.CopyFS(filepath.Join(dir, goService), os.DirFS(filepath.Join(root, goService)))
+	if err := os.CopyFS(filepath.Join(dir, goService), os.DirFS(filepath.Join(root, goService))); err != nil {
+		return "", err
+	}
+	main := filepath.Join(dir, goService, "main.go")
+	code, err := os.ReadFile(main)
+	if err != nil {
+		return "", err
+	}
+	oldNames := strings.NewReplacer("Options{Account:", "Options{Tenant:", "SingleAccount", "SingleTenant") // before 1.0.0
+	return dir, os.WriteFile(main, []byte(oldNames.Replace(string(code))), 0o600)
 }

@@ -186,3 +186,22 @@ func killLeader(c *rig.Cluster, payers *crowd) {
 	payers.wait()
 	c.StartNodes(leader)
 }
+
+// withOldNames changes a gateway block to the only names that releases before 1.0.0 know, and returns it.
+func withOldNames(block harness.Settings) harness.Settings {
+	rename := func(settings harness.Settings, name, old string) {
+		if value, ok := settings[name]; ok {
+			settings[old] = value
+			delete(settings, name)
+		}
+	}
+	rename(block, "account", "tenant")
+	for _, route := range block["routes"].([]harness.Settings) {
+		rename(route, "lookup", "probe")
+		rename(route, "lookup_after", "probe_after")
+		if route["on_unknown"] == "lookup" {
+			route["on_unknown"] = "probe"
+		}
+	}
+	return block
+}

@@ -230,11 +230,15 @@ func grow(t *testing.T, writer string) {
 	b := newBank(t)
 	c := rig.NewCluster(t, 1, func(n *harness.Node) { setGateway(n, b.block(lookupRoute("/charge", "/charges"))) })
 	first, paid := c.Nodes[0], payments("/charge", "single")
-	first.Binary = writer
+	if writer != "" {
+		first.Binary = writer
+		setGateway(first, withOldNames(b.block(lookupRoute("/charge", "/charges"))))
+	}
 	startNew(c)
 	b.wantOnce(t, paid, first)
 	c.Must(c.Stop())
 
+	setGateway(first, b.block(lookupRoute("/charge", "/charges")))
 	secret := rig.NewSecret(t)
 	first.Binary, first.Settings["cluster_secret_file"] = "", secret
 	c.StartNodes()

@@ -339,6 +339,9 @@ func (m *market) startService(source string, args ...string) (*harness.Process, 
 		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30", "PYTHONPATH=" + filepath.Join(source, "clients/python"),
 		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
 	}
+	if !m.release.since(level8) {
+		env = append(env, "OLD_CLIENT=1")
+	}
 	p := start(m.T, &harness.Process{Args: args, Env: env})
 	awaitReady(m.T, p, addr, "/ready")
 	return p, addr
