@@ -11,7 +11,7 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/internal/errorpage"
+	"github.com/onced/onced/httpapi/explain"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/usertext"
@@ -80,8 +80,8 @@ func (g *Gateway) explainProblem(w http.ResponseWriter, r *http.Request, cfg *ac
 		c.extra = http.Header{"Allow": {"GET, HEAD"}}
 		refuse(http.StatusMethodNotAllowed, "the method is %.20q: expected GET", r.Method)
 	case code == "":
-		errorpage.ServeCodes(w, r, contract.ProblemPath)
-	case !errorpage.ServeCode(w, r, contract.ProblemPath, code):
+		explain.All(w, r, contract.ProblemPath)
+	case !explain.One(w, r, contract.ProblemPath, code):
 		refuse(http.StatusNotFound, "unknown error code %.60q: see %s", code, contract.ProblemPath)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/errorpage"
+	"github.com/onced/onced/httpapi/explain"
 	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/wire"
 )
@@ -43,11 +43,11 @@ func addPages(r *mux.Router, ready func() error) {
 		sendJSON(w, http.StatusOK, []byte(`{"status":"ready"}`))
 	}})
 	r.Handle("/problems/", page{"problems", func(w http.ResponseWriter, r *http.Request) {
-		errorpage.ServeCodes(w, r, wire.ProblemPath)
+		explain.All(w, r, wire.ProblemPath)
 	}})
 	r.Handle("/problems/{code}", page{"problem", func(w http.ResponseWriter, r *http.Request) {
 		code := onced.Code(mux.Vars(r)["code"])
-		if !errorpage.ServeCode(w, r, wire.ProblemPath, code) {
+		if !explain.One(w, r, wire.ProblemPath, code) {
 			p := onced.Problemf(onced.CodeInvalidRequest, "the problem code %.60q is unknown; see %s", string(code), wire.ProblemPath)
 			wire.WriteProblem(w, p, http.StatusNotFound)
 		}

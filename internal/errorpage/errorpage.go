@@ -1,3 +1,7 @@
+// Package errorpage writes onced's errors as pages for a person who has submitted an HTML form or followed a link.
+//
+// An error describes one request, and an earlier request with the same key may have run. So no page says that nothing
+// happened, and none suggests a new form, which has a new key, without a check first. A reload sends the same key.
 package errorpage
 
 import (
@@ -10,11 +14,6 @@ import (
 
 	"github.com/onced/onced"
 )
-
-// This file writes onced's errors as pages for a person who has submitted an HTML form or followed a link.
-//
-// An error describes one request, and an earlier request with the same key may have run. So no page says that nothing
-// happened, and none suggests a new form, which has a new key, without a check first. A reload sends the same key.
 
 // navigationAccept is how browsers begin the Accept header of a navigation. Java's HttpURLConnection and Turbo also
 // begin with text/html, but continue differently.

@@ -1,4 +1,4 @@
-package errorpage
+package explain
 
 import (
 	"net/http/httptest"
@@ -21,7 +21,7 @@ func TestEveryCodeIsExplained(t *testing.T) {
 			r := httptest.NewRequest("GET", "/", nil)
 			r.Header.Set("Accept", accept)
 			w := httptest.NewRecorder()
-			if !ServeCode(w, r, "/here/", info.Code) {
+			if !One(w, r, "/here/", info.Code) {
 				t.Fatalf("%s has no page", info.Code)
 			}
 			body := w.Body.String()
@@ -38,8 +38,8 @@ func TestEveryCodeIsExplained(t *testing.T) {
 func TestLinks(t *testing.T) {
 	r := httptest.NewRequest("GET", "/", nil)
 	one, all := httptest.NewRecorder(), httptest.NewRecorder()
-	ServeCode(one, r, "/here/", onced.CodeUnavailable)
-	ServeCodes(all, r, "/here/")
+	One(one, r, "/here/", onced.CodeUnavailable)
+	All(all, r, "/here/")
 	for _, want := range []string{`href="/here/unavailable"`, `href="/here/"`} {
 		if !strings.Contains(one.Body.String(), want) {
 			t.Errorf("the page does not contain %s", want)
@@ -52,7 +52,7 @@ func TestLinks(t *testing.T) {
 
 func TestUnknownCode(t *testing.T) {
 	w := httptest.NewRecorder()
-	if ServeCode(w, httptest.NewRequest("GET", "/", nil), "/here/", "unknown") || w.Body.Len() > 0 {
+	if One(w, httptest.NewRequest("GET", "/", nil), "/here/", "unknown") || w.Body.Len() > 0 {
 		t.Fatalf("got a page: %s", w.Body)
 	}
 }

@@ -1,4 +1,4 @@
-package errorpage
+package explain
 
 import (
 	"fmt"

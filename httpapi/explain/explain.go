@@ -1,4 +1,7 @@
-package errorpage
+// Package explain serves a page for each error code. The pages tell a person, such as someone whose
+// payment has failed, what happened, whether it is safe to try again, and with which key. Both the HTTP
+// API and the gateway serve them, and the "type" of an error links to its page.
+package explain
 
 import (
 	"bytes"
@@ -11,10 +14,6 @@ import (
 
 	"github.com/onced/onced"
 )
-
-// This file serves a page for each error code. The pages tell a person, such as someone whose
-// payment has failed, what happened, whether it is safe to try again, and with which key. Both the HTTP
-// API and the gateway serve them, and the "type" of an error links to its page.
 
 //go:embed problems.html
 var problemsHTML string
@@ -37,9 +36,9 @@ func (e entry) Advice() string {
 	return string(e.Retry)
 }
 
-// ServeCode sends the page for code. path is the path of the list of codes, with a trailing slash. It returns
+// One sends the page for code. path is the path of the list of codes, with a trailing slash. It returns
 // false and sends nothing if the code is unknown.
-func ServeCode(w http.ResponseWriter, r *http.Request, path string, code onced.Code) bool {
+func One(w http.ResponseWriter, r *http.Request, path string, code onced.Code) bool {
 	info := code.Info()
 	if info.Code != code {
 		return false
@@ -48,8 +47,8 @@ func ServeCode(w http.ResponseWriter, r *http.Request, path string, code onced.C
 	return true
 }
 
-// ServeCodes sends a page that explains all codes. path is its path, with a trailing slash.
-func ServeCodes(w http.ResponseWriter, r *http.Request, path string) {
+// All sends a page that explains all codes. path is its path, with a trailing slash.
+func All(w http.ResponseWriter, r *http.Request, path string) {
 	send(w, r, path, onced.Codes...)
 }
 
