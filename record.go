@@ -56,8 +56,8 @@ type Record struct {
 	Attempts []Attempt
 
 	Subject *Subject // nil if the operation has no labels
-	// Declined means that the operation is completed, and that none of its attempts and steps had an effect. Only records
-	// with a Subject, and steps, can have it.
+	// Declined means that the operation is completed, and that none of its attempts and steps had an effect. Below feature
+	// level 13, only records with a Subject, and steps, get it.
 	Declined bool
 	Allowed  bool // an operator has told the guards to ignore the record
 	// OrderStatus is OrderPaid if the lookup of the order has completed the record, which then has no response to replay. It is

@@ -51,6 +51,7 @@ type Config struct {
 	SnapshotBytes   int64         // the size of the log that triggers a snapshot; defaults to 64 MiB
 	TrailingBytes   int64         // the size of the log that is kept after a snapshot, for slow followers; defaults to 128 MiB
 	CacheBytes      int64         // see store.Options
+	BackupsOnDisk   int           // how many backups share the disk of DataDir at most
 
 	// Describe returns this node's version, API address, certificates, and traffic for the status of the cluster. It
 	// must not block. The node adds its start time and disk space. nil = nothing.

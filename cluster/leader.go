@@ -83,7 +83,7 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	})
 	for _, task := range []func(context.Context){
 		n.removeExpired, n.checksums.compare, n.promoteLearners, n.updateAddress,
-		n.raiseLevel, n.upkeep.agreeOnKey, n.openGapsForLosses,
+		n.raiseLevel, n.limitMemory, n.upkeep.agreeOnKey, n.openGapsForLosses,
 	} {
 		tasks.Go(func() { task(ctx) })
 	}

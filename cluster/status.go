@@ -114,6 +114,7 @@ func (n *Node) state() memberState {
 	s.LowSpace = n.lowSpace.Load() != nil
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
+	s.RememberedLimit, _ = n.dir.MemoCapacity(n.cfg.BackupsOnDisk) // checkDiskSpace logs the error.
 	if n.cfg.Stopping != nil && n.cfg.Stopping() {
 		s.NotReady = "it is stopping"
 	} else if err := n.Ready(); err != nil {
@@ -207,6 +208,7 @@ func (n *Node) localStatus() admin.ClusterStatus {
 	s := admin.ClusterStatus{
 		ClusterID: n.ClusterID(), NodeID: n.cfg.NodeID, Role: "starting", Members: []admin.Member{},
 		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(), FeatureLevel: n.featureLevel(),
+		Remembered: n.table.Meta().MemoryStatus(),
 	}
 	if atRest := n.table.Meta().AtRest; atRest.KeyID != "" {
 		s.Encryption = &admin.Encryption{Key: atRest.KeyID, Since: onced.Instant(atRest.KeySince), Earlier: strings.Fields(atRest.EarlierKeys)}

@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2  // every release but the first supports this level; see internal/legacy
-	Version   = 12 // the highest level that this release supports
+	Version   = 13 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
@@ -89,8 +89,9 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	if e.Version > meta.FeatureLevel() {
 		meta.RaisedLevel = e.Version
 	}
-	routes, atRest, apiTokens := meta.Routes, meta.AtRest, meta.APITokens
+	routes, atRest, apiTokens, memory := meta.Routes, meta.AtRest, meta.APITokens, meta.Memory
 	meta.beginGap()
+	meta.advanceMemory()
 	tx.PutMeta(meta)
 	results := make([]Result, len(e.Commands))
 	for i, c := range e.Commands {
@@ -108,6 +109,9 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	}
 	if meta.APITokens != apiTokens {
 		sum.add(meta.APITokens.Append(append(sum.buf[:0], 't')))
+	}
+	if meta.Memory != memory {
+		sum.add(meta.Memory.Append(append(sum.buf[:0], 'y')))
 	}
 	meta.History = sum.digest.Sum64()
 	tx.PutMeta(meta)
@@ -177,6 +181,8 @@ func (x executor) run(index uint64, c *command.Command) (*Row, Outcome, error) {
 	case *command.Command_ChangeApiTokens:
 		x.changeAPITokens(k.ChangeApiTokens)
 		return nil, OutcomeDone, nil
+	case *command.Command_ChangeMemory:
+		return nil, OutcomeDone, x.changeMemory(k.ChangeMemory, c.Decision)
 	case *command.Command_Tick:
 		return nil, OutcomeDone, nil // Apply has advanced the clock.
 	}

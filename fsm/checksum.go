@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // checksummer hashes every write and outcome of an entry, together with the checksum of the
@@ -81,6 +82,12 @@ func (s *checksummer) PutDecision(item DueItem, d *admin.Decision) {
 	}
 	s.add(b)
 	s.Tx.PutDecision(item, d)
+}
+
+// PutMemo implements Tx.
+func (s *checksummer) PutMemo(m stored.Memo, exists bool) {
+	s.add(stored.AppendMemos(append(s.buf[:0], 'z', bits(exists)), m))
+	s.Tx.PutMemo(m, exists)
 }
 
 func appendID(b []byte, id onced.ID) []byte {

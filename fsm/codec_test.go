@@ -189,6 +189,7 @@ func allCommands() []*command.Command {
 			Notes:     []*command.ErasedNote{{Id: id, Body: []byte("b")}}}}},
 		fsm.APITokensCommand(admin.APITokenChange{Who: "w", Revoke: []admin.TokenDigest{{2}}, Confirm: []admin.TokenDigest{{3}},
 			Create: &admin.APIToken{Digest: admin.TokenDigest{1}, Name: "n", Tenant: "t", Roles: []string{"client"}, ExpiresAt: 4}}),
+		{Kind: &command.Command_ChangeMemory{ChangeMemory: &command.ChangeMemory{Limit: 1, Forget: []byte("f")}}},
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // noteDecline marks a record as declined if its response is a decline, and no earlier attempt or step can have had an
 // effect. old and next are its rows before and after the completion.
 func (x reader) noteDecline(id onced.ID, old, next *Row, response *command.Response) error {
-	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
+	if !x.notesDeclines(id, old) {
 		return nil
 	}
 	if old.isCanceled() {
@@ -23,6 +23,17 @@ func (x reader) noteDecline(id onced.ID, old, next *Row, response *command.Respo
 	next.edit().Standing.Declined = !ran
 	next.Extra.Standing.OrderFailed = ran && (old.isCanceled() || old.undidSteps(response))
 	return err
+}
+
+// notesDeclines reports whether a guard or the memory needs to know that a record is declined.
+func (x reader) notesDeclines(id onced.ID, row *Row) bool {
+	switch {
+	case row.subject() != nil:
+		return true
+	case row.extra().Step != nil:
+		return x.Meta().FeatureLevel() >= GuardLevel
+	}
+	return x.Meta().Memory != nil && !isOwnScope(id.Scope)
 }
 
 // declines is onced.Response.Declines for a command.

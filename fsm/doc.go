@@ -7,6 +7,7 @@
 //
 //   - a [Row] for each key and step, a guardRow for each value of a guard, an orderRow for each order in question, and a nameRow
 //     for each name of operations that are being resumed;
+//   - a [stored.Memo] for each request and each once_per that is remembered after its row has ended, which [Memory] counts;
 //   - the decisions of operators, counters for each tenant, and [Meta] with the [Routes] of gateways;
 //   - a [Value] for each key of the Redis port, and a [Session] for each node, which makes its writes safe to repeat.
 //

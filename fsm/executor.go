@@ -26,6 +26,7 @@ func (x reader) find(id onced.ID) (*Row, error) {
 
 // put replaces the record old with row. Either can be nil. It cancels an owner that loses the record, and updates what depends
 // on the record: the tenant's counts, its guards, the question about its order, its operation, and its route.
+// If old has ended, it is remembered.
 func (x executor) put(id onced.ID, old, row *Row) error {
 	return x.putGuarded(id, old, row, guardSet{})
 }
@@ -33,6 +34,9 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 // putGuarded is put for a caller that has already computed the IDs of the row's guards.
 func (x executor) putGuarded(id onced.ID, old, row *Row, known guardSet) error {
 	if err := x.keepErased(id, old, row); err != nil {
+		return err
+	}
+	if err := x.remember(id, old); err != nil {
 		return err
 	}
 	if old != nil && (row == nil || row.Owner != old.Owner) {

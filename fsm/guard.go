@@ -95,6 +95,12 @@ func (x reader) findObstacle(r *request, skipGuard onced.ID) (worst obstacle, _ 
 			}
 		}
 	}
+	if worst.outcome == OutcomeGuardDone {
+		return worst, nil
+	}
+	if remembered, err := x.findRemembered(r, s); remembered.outcome != proceed || err != nil {
+		return remembered, err
+	}
 	return worst, nil
 }
 
@@ -368,6 +374,13 @@ func (x executor) join(guard onced.ID, joining member) error {
 	if len(g.members) == 0 {
 		x.putMembers(g, []onced.ID{joining.id})
 		return nil
+	}
+	isJoining := func(id onced.ID) bool { return id == joining.id }
+	if err := x.retire(slices.DeleteFunc(slices.Clone(g.members), isJoining)...); err != nil { // The guard is about to drop them.
+		return err
+	}
+	if g, err = x.readGuard(guard); err != nil {
+		return err
 	}
 	if err := x.share(g, joining.id); err != nil {
 		return err

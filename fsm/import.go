@@ -24,6 +24,8 @@ func (x executor) importItems(c *command.Import) ([]byte, error) {
 		store := x.importRow
 		if item.IsValue {
 			store = x.importValue
+		} else if x.Meta().Memory != nil && admin.IsMemoID(recordID(item.Id)) {
+			store = x.importMemos
 		}
 		outcome, err := store(recordID(item.Id), item, c.MaxKeys)
 		if changed := outcome == admin.ImportAdded || outcome == admin.ImportUpdated; err == nil && (changed || outcome == admin.ImportPresent) {
@@ -52,7 +54,7 @@ func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (adm
 	isExport := item.Attempt != 0 && item.CreatedAtMs != 0 && !item.AnyFingerprint // The row of a table has no fingerprint.
 	switch {
 	case row.StateAt(x.now) == onced.StateAbsent:
-		return admin.ImportExpired, nil
+		return admin.ImportExpired, x.remember(id, row)
 	case followsSource && isExport && old.StateAt(x.now) != onced.StateAbsent && x.supersedes(id, old, row):
 		if old.isMissingStep() {
 			return admin.ImportAdded, x.replaceRow(id, old, row, item)

@@ -56,10 +56,15 @@ func (x executor) forget(c *command.Forget, d *command.Decision) (*Row, Outcome,
 	id := recordID(c.Id)
 	row, outcome, err := x.findExpected(id, c.ExpectedToken)
 	switch {
+	case outcome == OutcomeKeyNotFound:
+		return x.forgetRemembered(id, d)
 	case err != nil || outcome != OutcomeDone:
 		return row, outcome, err
 	case row.Settled() || c.Force:
 		if err := x.endSteps(id, row, x.now); err != nil {
+			return nil, 0, err
+		}
+		if _, err := x.forgetMemos(id); err != nil {
 			return nil, 0, err
 		}
 		return nil, OutcomeDone, x.decide(d, id, row, nil)
@@ -73,6 +78,8 @@ func (x executor) allow(c *command.Allow, d *command.Decision) (*Row, Outcome, e
 	id := recordID(c.Id)
 	row, outcome, err := x.findExpected(id, c.ExpectedToken)
 	switch {
+	case outcome == OutcomeKeyNotFound:
+		return x.forgetRemembered(id, d)
 	case err != nil || outcome != OutcomeDone:
 		return row, outcome, err
 	case row.extra().Standing.Allowed:
@@ -119,7 +126,7 @@ func (x executor) addDecision(c *command.Decision, row *Row) error {
 }
 
 // expire deletes expired records, canceled owners, values, sessions, and decisions, up to the command's limit. It only
-// frees space and never changes the outcome of another command.
+// frees space, and changes the outcome of another command only by reaching the limit of the memory.
 func (x executor) expire(c *command.Expire) error {
 	items, err := x.Due(x.now, int(c.Limit))
 	if err != nil {

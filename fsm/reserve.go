@@ -18,6 +18,7 @@ const proceed Outcome = 0
 // phases decide the reserve of a key in the order of spec §2.4. If all of them proceed, start follows.
 var phases = [...]phase{
 	executor.checkRoute,       // Could the gateway's settings hide the key's record?
+	executor.checkMemory,      // Is the request remembered?
 	executor.checkRequest,     // Is it the same request as before?
 	executor.checkFinished,    // Is the operation finished?
 	executor.checkHolder,      // Does someone hold the key?
@@ -47,7 +48,7 @@ func (r *request) isUnused() bool { return r.state == onced.StateAbsent }
 func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	r := &request{Reserve: c, id: id, guards: newGuardSet(id.Tenant, subjectOf(c.Subject))}
-	err := x.load(r)
+	err := x.loadRetired(r)
 	switch {
 	case err != nil:
 		return nil, 0, err

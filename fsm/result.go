@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Result is the result of a command.
@@ -69,6 +70,8 @@ const (
 	OutcomeCanceledByAge  Outcome = 42
 	OutcomeNoPayment      Outcome = 43 // the step cannot be the payment of its operation
 	OutcomeNotResumable   Outcome = 44
+
+	OutcomeRemembered Outcome = 45 // the request has no record; the CompletedAt of Result.Row is the start of its day
 )
 
 var outcomeNames = map[Outcome]string{
@@ -113,6 +116,7 @@ var outcomeNames = map[Outcome]string{
 	OutcomeCanceledByAge:    "canceled_by_age",
 	OutcomeNoPayment:        "no_payment",
 	OutcomeNotResumable:     "not_resumable",
+	OutcomeRemembered:       "remembered",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.
@@ -130,6 +134,10 @@ func resultWithID(id onced.ID) *Row {
 }
 
 func resultWithQuietAt(at int64) *Row { return &Row{Phase: PhaseFree, GapQuietAt: at, Extra: &Extra{}} }
+
+func resultWithDay(day stored.Day) *Row {
+	return &Row{Phase: PhaseFree, CompletedAt: int64(day.Start()), Extra: &Extra{}}
+}
 
 func resultWithQuestion(token uint64, timeout int64) *Row {
 	return &Row{Phase: PhaseFree, Timeout: timeout, Extra: &Extra{Asked: Asked{Token: token}}}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Meta contains the values of the table that do not belong to a single record.
@@ -18,6 +19,7 @@ type Meta struct {
 	Routes      *Routes // nil until a gateway claims a route or a gap opens
 	AtRest      AtRest
 	APITokens   *APITokens // nil until the first one is created
+	Memory      *Memory    // nil below admin.MemoryLevel
 }
 
 // FeatureLevel returns the cluster's feature level, which is the highest version of all entries so far.
@@ -59,6 +61,12 @@ type View interface {
 	// first, then sessions, then decisions, and then the others by ID and Owner. It must be called before the first write
 	// of a transaction. Afterward, Row may return the rows of these items detached.
 	Due(now int64, limit int) ([]DueItem, error)
+	// Attached returns a copy of a detached row that has its response.
+	Attached(id onced.ID, row *Row) (*Row, error)
+	// Memo returns the value of a memo. The memos of a day no longer exist once Meta().Memory does not keep it.
+	Memo(day stored.Day, name string) (value string, exists bool, _ error)
+	// Memos returns the memos of all days that have a name, the oldest first.
+	Memos(name string) ([]stored.Memo, error)
 	// Meta returns the metadata.
 	Meta() Meta
 }
@@ -78,6 +86,8 @@ type Tx interface {
 	PutSession(name string, s *Session, lane int)
 	// PutDecision stores a decision, which is due at item.At. nil deletes it. The table also updates its index by ID.
 	PutDecision(item DueItem, d *admin.Decision)
+	// PutMemo stores a memo, or deletes it unless it exists.
+	PutMemo(m stored.Memo, exists bool)
 	// PutCounts replaces the tenant's counts.
 	PutCounts(tenant string, c Counts)
 	// PutMeta replaces the metadata.

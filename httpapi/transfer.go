@@ -36,7 +36,7 @@ func (c *call) importItems() error {
 	}
 	items := r.Items
 	for i := range items {
-		if size := items[i].BodySize(); int64(size) > c.MaxResponseBytes {
+		if size := items[i].BodySize(); int64(size) > c.MaxResponseBytes && !admin.IsMemoID(items[i].ID) {
 			return onced.Problemf(onced.CodeResponseTooLarge, "a response or value has %d bytes, but max_response_bytes is %d", size, c.MaxResponseBytes)
 		}
 	}

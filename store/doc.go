@@ -51,5 +51,5 @@
 //   - Open returns ErrDamaged if an acknowledged entry, term, or vote is missing or has changed. A crash can leave
 //     only the last append incomplete, and Open discards it.
 //   - A snapshot's data may be newer than its index, but never older.
-//   - Memory use has a limit that does not depend on the number of records.
+//   - Memory use has a limit that does not depend on the number of records or memos.
 package store

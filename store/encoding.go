@@ -17,6 +17,8 @@ import (
 //	g                                             fsm.Routes, which is written only when it changes
 //	p                                             fsm.AtRest, which is written only when it changes
 //	t                                             fsm.APITokens, which is written only when it changes
+//	y                                             fsm.Memory, which is written only when it changes
+//	z day(4) name                                 the value of a stored.Memo; see memos.go
 //	r tenant 0 scope 0 key                        a row, or a pointer to it; see layout.go
 //	o tenant 0 scope 0 key                        empty; exists while the row is open, which means not settled
 //	d at(8) tenant 0 scope 0 key                  exists while the row is due at a time; the row, if r has a pointer
@@ -54,6 +56,8 @@ const (
 	spaceValue        = 'v'
 	spaceMarker       = 'l'
 	spaceSession      = 's'
+	spaceMemory       = 'y'
+	spaceMemo         = 'z'
 )
 
 // The first byte after the time in the due index, unless the item is a row or a canceled owner. No tenant begins with it.
@@ -65,7 +69,7 @@ const (
 
 var metaKey, routesKey, atRestKey = []byte{spaceMeta}, []byte{spaceRoutes}, []byte{spaceAtRest}
 
-var apiTokensKey = []byte{spaceAPITokens}
+var apiTokensKey, memoryKey = []byte{spaceAPITokens}, []byte{spaceMemory}
 
 func appendID(b []byte, id onced.ID) []byte {
 	b = append(append(b, id.Tenant...), 0)

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 func TestFeatureLevelOfTable(t *testing.T) {
@@ -117,7 +118,11 @@ func sharedEncodings(t *testing.T) string {
 		meta.Routes = filled[fsm.Routes]()
 		meta.AtRest = *filled[fsm.AtRest]()
 		meta.APITokens = filled[fsm.APITokens]()
+		meta.Memory = filled[fsm.Memory]()
 		tx.PutMeta(meta)
+		memo := stored.Memo{Day: meta.Memory.First, Name: stored.KeyName(key), Value: stored.RequestHash(key, "f", "o~"+strings.Repeat("t", stored.TagLength))}
+		tx.PutMemo(memo, true)
+		tx.PutMemo(memo.GuardMemo(stored.GuardPrefix("l", "t")+stored.GuardSuffix("g")), true)
 		tx.PutCancel(key, "o", 0, 5)
 		tx.PutValue(key, nil, filled[fsm.Value]())
 		tx.PutSession("n", filled[fsm.Session](), 0)

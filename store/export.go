@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // A page of an export ends when it has read this many keys or bytes.
@@ -18,12 +20,18 @@ const (
 	exportBytes = 1 << 20
 )
 
-// Export returns a page of the records and values that have not ended. from is nil or the previous page's next, which is
-// nil after the last page.
+// Export returns a page of the records and values that have not ended, and then of the memos. from is nil or the previous
+// page's next, which is nil after the last page.
+//
+// The memos come last, because a record that ends during an export becomes one.
 func (t *Table) Export(from []byte) (items []admin.Item, next []byte, err error) {
-	now := t.Meta().Clock
+	meta := t.Meta()
 	err = t.use(func(d *db) (err error) {
-		items, next, err = d.export(from, now)
+		if bytes.HasPrefix(from, []byte{spaceMemo}) {
+			items, next, err = d.exportMemos(from)
+		} else {
+			items, next, err = d.export(from, meta)
+		}
 		return err
 	})
 	if err != nil {
@@ -32,10 +40,10 @@ func (t *Table) Export(from []byte) (items []admin.Item, next []byte, err error)
 	return items, next, nil
 }
 
-func (d *db) export(from []byte, now int64) (items []admin.Item, next []byte, err error) {
+func (d *db) export(from []byte, meta fsm.Meta) (items []admin.Item, next []byte, err error) {
 	space, next := byte(spaceRow), []byte{spaceValue}
 	if bytes.HasPrefix(from, next) {
-		space, next = spaceValue, nil
+		space, next = spaceValue, []byte{spaceMemo}
 	}
 	s := d.NewSnapshot()
 	defer func() { err = errors.Join(err, s.Close()) }()
@@ -49,7 +57,7 @@ func (d *db) export(from []byte, now int64) (items []admin.Item, next []byte, er
 		if keys++; keys > exportKeys || size >= exportBytes {
 			return items, bytes.Clone(iter.Key()), nil
 		}
-		item, err := readItem(direct{s}, iter, now)
+		item, err := readItem(direct{s}, iter, meta)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -57,11 +65,32 @@ func (d *db) export(from []byte, now int64) (items []admin.Item, next []byte, er
 			items = append(items, item)
 		}
 	}
+	if space == spaceValue && meta.Memory.Total() == 0 {
+		next = nil
+	}
 	return items, next, iter.Error()
 }
 
-// readItem returns the record or the value at the iterator's position.
-func readItem(from source, iter *pebble.Iterator, now int64) (admin.Item, error) {
+func (d *db) exportMemos(from []byte) (items []admin.Item, next []byte, err error) {
+	const pageMemos = 32 * admin.MaxItemMemos // about as many bytes as a page of records
+	var memos []stored.Memo
+	err = each(d, &pebble.IterOptions{LowerBound: from, UpperBound: spaceEnd(spaceMemo)}, func(key, value []byte) error {
+		if len(memos) == pageMemos {
+			next = bytes.Clone(key)
+			return errEnough
+		}
+		m, err := decodeMemo(key, value)
+		memos = append(memos, m)
+		return err
+	})
+	for part := range slices.Chunk(memos, admin.MaxItemMemos) {
+		items = append(items, admin.MemoItem(part))
+	}
+	return items, next, err
+}
+
+// readItem returns the record or the value at the iterator's position, or the memos of a record that has ended.
+func readItem(from source, iter *pebble.Iterator, meta fsm.Meta) (admin.Item, error) {
 	id, err := decodeValueID(iter.Key()[1:])
 	if err != nil {
 		return admin.Item{}, err
@@ -75,11 +104,18 @@ func readItem(from source, iter *pebble.Iterator, now int64) (admin.Item, error)
 		if err != nil {
 			return admin.Item{}, err
 		}
-		return fsm.ExportValue(id, v, now), nil
+		return fsm.ExportValue(id, v, meta.Clock), nil
 	}
 	row, err := followRow(from, id, data)
 	if err != nil {
 		return admin.Item{}, err
 	}
-	return fsm.ExportRow(id, row, now)
+	memos, err := meta.MemosOf(id, row)
+	if err != nil {
+		return admin.Item{}, err
+	}
+	if len(memos) > 0 {
+		return admin.MemoItem(memos), nil
+	}
+	return fsm.ExportRow(id, row, meta.Clock)
 }

@@ -29,7 +29,7 @@ const (
 // again whenever the table has had as many changes as it has keys. It must never lack a key of the table, or an operation
 // would run twice. Therefore, each batch adds its keys before it is committed, also to a filter that is being built.
 type keyFilter struct {
-	maxBytes int64 // of one filter; there are two during a build
+	maxBytes atomic.Int64 // of one filter; there are two during a build; see shareCache
 	current  atomic.Pointer[bitset]
 	// guards is roughly the number of guards once there is a filter. Counting them would read the whole index of labels.
 	guards atomic.Int64
@@ -55,10 +55,15 @@ type bitset struct {
 func (s *bitset) locate(key []byte) (word *atomic.Uint64, mask uint64) {
 	h := maphash.Bytes(s.seed, key)
 	i, _ := bits.Mul64(h, uint64(len(s.words)))
+	return &s.words[i], bloomMask(h)
+}
+
+// bloomMask returns the bits that a hash sets in its word.
+func bloomMask(h uint64) (mask uint64) {
 	for range 6 {
 		mask, h = mask|1<<(h&63), h>>6
 	}
-	return &s.words[i], mask
+	return mask
 }
 
 // add reports whether the key is certainly new.
@@ -131,14 +136,14 @@ func (d *db) rebuildFilter() {
 	keys, err := d.countFiltered()
 	keys = max(keys, minFilterKeys)
 	size := int64(keys) * filterBitsPerKey / 8
-	if size/2 > f.maxBytes && keys > minFilterKeys {
+	if size/2 > f.maxBytes.Load() && keys > minFilterKeys {
 		d.log.Warn("the cache is too small for the number of keys, which slows down new ones; give the node more memory, or raise cache_size",
 			"keys", keys, "advised_cache_size", fmt.Sprintf("%dMiB", (size*9/4)>>20+16))
 	}
 	if f.current.Load() != nil {
 		f.lend(0)
 	}
-	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, min(size, f.maxBytes)/8+1)}
+	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, min(size, f.maxBytes.Load())/8+1)}
 	f.mu.Lock()
 	f.next, f.left = next, keys
 	f.mu.Unlock()
@@ -171,7 +176,7 @@ func (d *db) rebuildFilter() {
 // lend enlarges Pebble's cache of blocks by the size of a filter, while no second filter needs that room. The cache then holds
 // Pebble's own Bloom filters, each of which covers a whole file. Otherwise, a lookup would read about a megabyte.
 func (f *keyFilter) lend(keys int) {
-	bytes := min(int64(keys)*filterBitsPerKey/8, f.maxBytes)
+	bytes := min(int64(keys)*filterBitsPerKey/8, f.maxBytes.Load())
 	f.blocks.Reserve(int(f.lent - bytes)) // A negative reservation adds room.
 	f.lent = bytes
 }

@@ -125,7 +125,7 @@ func TestNewKeysReadNoRows(t *testing.T) {
 	for _, room := range []int64{2 * stored, stored} {
 		d := mustOpenMem(t, disk)
 		table := d.Table()
-		table.db.filter.maxBytes = room
+		table.db.filter.maxBytes.Store(room)
 		_, err := table.db.countFiltered() // A build begins with this.
 		must(t, err)
 		blocks := func() int64 { return table.db.DB.Metrics().BlockCache.Count }
@@ -160,7 +160,7 @@ func TestFilterLendsItsRoom(t *testing.T) {
 	f := &table.db.filter
 	f.builds.Wait()
 	const limit = 2 << 20
-	f.maxBytes = limit
+	f.maxBytes.Store(limit)
 	cached := func(keys int) int64 {
 		f.lend(keys)
 		must(t, table.db.scan(spaceRow, func(_, _ []byte) error { return nil }))

@@ -35,7 +35,7 @@ type dbOptions struct {
 // blockBytes returns the part of the cache that always keeps blocks of the table's files. It is small, because new keys need none.
 func (o dbOptions) blockBytes() int64 { return max(o.cacheBytes/32, min(o.cacheBytes/2, 16<<20)) }
 
-// filterBytes returns the largest size of the filter of keys. The cache has room for two.
+// filterBytes returns the largest size of the filter of keys. The cache has room for two. The filters of memos can take that of one.
 func (o dbOptions) filterBytes() int64 { return (o.cacheBytes - o.blockBytes()) / 2 }
 
 // pebbleOptions returns settings that limit memory to the cache and four memtables, regardless of the number of keys.
@@ -231,10 +231,17 @@ const minFileSpan = 10_000
 //
 // Pebble moves a file to the next level without rewriting it only if it overlaps no file there. So rows in the order of
 // time must not share a file with random keys, with the deletions of expired rows, or with rows of a much longer retention.
+// Each day of memos has its own files, too.
 func fileEnd(start []byte, now int64) []byte {
 	space := start[0]
+	if space >= spaceMemo {
+		if len(start) < dayKeyBytes {
+			return nil
+		}
+		return dayKey(nil, decodeDay(start)+1)
+	}
 	if space > spaceDue {
-		return nil
+		return []byte{spaceMemo}
 	}
 	if space == spaceDecision {
 		return spaceEnd(space)

@@ -196,17 +196,24 @@ func (t *Table) verify(p Progress) (records int, err error) {
 		if err != nil {
 			return err
 		}
+		total += int(t.Meta().Memory.Total())
 		p.Begin("verify", "records")
 		var links linkSum
+		var memos int
 		err = each(d, nil, func(key, value []byte) error {
 			if err := d.decodeAny(key, value); err != nil {
 				return fmt.Errorf("%w: %.200q: %w", ErrDamaged, key, err)
 			}
-			if links.add(key, value); !isStoredItem(key, value) {
+			links.add(key, value)
+			switch {
+			case key[0] == spaceMemo:
+				memos++
+			case isStoredItem(key, value):
+				records++
+			default:
 				return nil
 			}
-			records++
-			return p.Advance(records, total)
+			return p.Advance(records+memos, total)
 		})
 		if err == nil && links != 0 {
 			err = fmt.Errorf("%w: its pointers do not match its records", ErrDamaged)
@@ -253,7 +260,9 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 		}
 	case spaceMarker:
 		_, err = decodeValueID(key[1:])
-	case spaceMeta, spaceRoutes, spaceAPITokens, spaceAtRest, spaceCounts: // They were decoded before.
+	case spaceMemo:
+		_, err = decodeMemo(key, value)
+	case spaceMeta, spaceRoutes, spaceAPITokens, spaceAtRest, spaceMemory, spaceCounts: // They were decoded before.
 	default:
 		err = errors.New("this release does not know such keys")
 	}

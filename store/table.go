@@ -56,6 +56,7 @@ type db struct {
 	// tombstones that a purge has left. It is guarded by Table.writes, because it must change together with the data.
 	dueFloor int64
 
+	memoFilters memoFilters
 	unconfirmed unconfirmedIndex
 }
 
@@ -81,12 +82,13 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 		return nil, tableState{}, fmt.Errorf("opening table %s: %w", path, pebbleError(err))
 	}
 	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, mover: mover, cache: newRowCache(), dueFloor: math.MinInt64}
-	d.filter.maxBytes, d.filter.blocks = o.filterBytes(), blocks
+	d.filter.blocks = blocks
 	state, err := readState(p)
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())
 	}
 	clock.Store(state.meta.Clock)
+	d.openMemoFilters(state.meta.Memory, o.filterBytes())
 	d.unconfirmed.open(f, name, state.applied)
 	mover.start(d, o.memtableBytes/8)
 	return d, state, nil
@@ -110,6 +112,13 @@ func readState(from pebble.Reader) (state tableState, err error) {
 	}
 	err = get(from, apiTokensKey, func(v []byte) (err error) {
 		state.meta.APITokens, err = fsm.DecodeAPITokens(v)
+		return err
+	})
+	if err != nil {
+		return state, err
+	}
+	err = get(from, memoryKey, func(v []byte) (err error) {
+		state.meta.Memory, err = fsm.DecodeMemory(v)
 		return err
 	})
 	if err != nil {
@@ -179,6 +188,7 @@ func (d *db) flush() error {
 func (d *db) Close() error {
 	d.mover.stop()
 	d.filter.builds.Wait()
+	d.memoFilters.builds.Wait()
 	if !d.guard.lost.Load() { // Otherwise, it may wait for Pebble forever.
 		d.mover.running.Wait()
 	}
@@ -314,6 +324,9 @@ func (t *Table) write(w *batchWriter, state tableState) error {
 	}
 	if atRest := state.meta.AtRest; atRest != t.Meta().AtRest {
 		w.set(atRestKey, atRest.Append(nil))
+	}
+	if memory := state.meta.Memory; memory != t.Meta().Memory {
+		w.set(memoryKey, memory.Append(nil))
 	}
 	t.db.unconfirmed.applied.Store(state.applied)
 	if err := w.commit(t.db); err != nil {

@@ -28,6 +28,7 @@ type Tx struct {
 	counts   map[string]*txCounts
 	values   map[onced.ID]*txValue
 	sessions map[string]*txSession
+	memos    map[string][]txMemo // only those that were written, by name
 
 	// The writes in order, so that a batch does not depend on the order of a map.
 	putRows     []*txRow
@@ -258,12 +259,14 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 	for _, d := range tx.decisions {
 		w.putDecision(d)
 	}
+	w.putMemos(tx.memos, tx.table.Meta().Memory, tx.meta.Memory)
 	w.dropPast(tx.meta.Clock)
 	d.dueFloor = w.dueFloor
 	if err := tx.table.write(w, tableState{applied: index, term: term, meta: tx.meta}); err != nil {
 		return err
 	}
 	d.cache.update(tx.putRows, tx.putValues, tx.putCounts)
+	d.updateMemoFilters(tx.memos, tx.meta.Memory)
 	return nil
 }
 

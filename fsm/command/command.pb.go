@@ -181,6 +181,7 @@ type Command struct {
 	//	*Command_UseKey
 	//	*Command_Erase
 	//	*Command_ChangeApiTokens
+	//	*Command_ChangeMemory
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -420,6 +421,15 @@ func (x *Command) GetChangeApiTokens() *ChangeAPITokens {
 	return nil
 }
 
+func (x *Command) GetChangeMemory() *ChangeMemory {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeMemory); ok {
+			return x.ChangeMemory
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -515,6 +525,10 @@ type Command_ChangeApiTokens struct {
 	ChangeApiTokens *ChangeAPITokens `protobuf:"bytes,23,opt,name=change_api_tokens,json=changeApiTokens,proto3,oneof"`
 }
 
+type Command_ChangeMemory struct {
+	ChangeMemory *ChangeMemory `protobuf:"bytes,24,opt,name=change_memory,json=changeMemory,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -556,6 +570,8 @@ func (*Command_UseKey) isCommand_Kind() {}
 func (*Command_Erase) isCommand_Kind() {}
 
 func (*Command_ChangeApiTokens) isCommand_Kind() {}
+
+func (*Command_ChangeMemory) isCommand_Kind() {}
 
 // ChangeAPITokens changes the tokens of the API. It is safe to repeat. It needs feature level 8.
 type ChangeAPITokens struct {
@@ -708,7 +724,7 @@ func (x *APIToken) GetExpiresAtMs() int64 {
 type Decision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`         // of the record, as operators see it
-	Action        string                 `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"` // a admin.Decision's Action
+	Action        string                 `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"` // a onced.Decision's Action
 	Who           string                 `protobuf:"bytes,3,opt,name=who,proto3" json:"who,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2601,6 +2617,59 @@ func (x *UseKey) GetReplaces() string {
 	return ""
 }
 
+// ChangeMemory changes what the table remembers after the end of records (spec §3.21). It needs feature level 13.
+type ChangeMemory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Limit         uint64                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`  // of the memos; 0 = no change
+	Forget        []byte                 `protobuf:"bytes,2,opt,name=forget,proto3" json:"forget,omitempty"` // encoded memos that an operator deletes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeMemory) Reset() {
+	*x = ChangeMemory{}
+	mi := &file_fsm_command_command_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeMemory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeMemory) ProtoMessage() {}
+
+func (x *ChangeMemory) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeMemory.ProtoReflect.Descriptor instead.
+func (*ChangeMemory) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *ChangeMemory) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ChangeMemory) GetForget() []byte {
+	if x != nil {
+		return x.Forget
+	}
+	return nil
+}
+
 // Tick advances the table's clock and does nothing else.
 type Tick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2610,7 +2679,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2622,7 +2691,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2635,7 +2704,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -2655,7 +2724,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2736,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2749,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2732,7 +2801,7 @@ func (x *WriteValues) GetWrites() []*ValueWrite {
 	return nil
 }
 
-// ValueWrite is a redistable.ValueWrite.
+// ValueWrite is a onced.ValueWrite.
 type ValueWrite struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -2754,7 +2823,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2835,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2848,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2885,7 +2954,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +2966,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +2979,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2934,7 +3003,7 @@ func (x *Import) GetRoutes() []byte {
 	return nil
 }
 
-// Item is a admin.Item.
+// Item is a onced.Item.
 type Item struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2967,7 +3036,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3048,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3061,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Item) GetId() *ID {
@@ -3156,7 +3225,7 @@ func (x *Item) GetOperation() *OpenOperation {
 	return nil
 }
 
-// OpenOperation is a admin.ItemOperation.
+// OpenOperation is a onced.ItemOperation.
 type OpenOperation struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Call            *Call                  `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"` // absent unless the operation is open and has a name
@@ -3175,7 +3244,7 @@ type OpenOperation struct {
 
 func (x *OpenOperation) Reset() {
 	*x = OpenOperation{}
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3256,7 @@ func (x *OpenOperation) String() string {
 func (*OpenOperation) ProtoMessage() {}
 
 func (x *OpenOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3269,7 @@ func (x *OpenOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenOperation.ProtoReflect.Descriptor instead.
 func (*OpenOperation) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *OpenOperation) GetCall() *Call {
@@ -3290,7 +3359,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3371,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3384,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -3367,7 +3436,7 @@ func (x *ChangeRoutes) GetStartGap() []string {
 	return nil
 }
 
-// Claim is a routelist.RouteClaim.
+// Claim is a onced.RouteClaim.
 type Claim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3389,7 +3458,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3470,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3483,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Claim) GetService() string {
@@ -3508,7 +3577,7 @@ func (x *Claim) GetSharedLookup() bool {
 	return false
 }
 
-// Setting is a routelist.RouteSetting, or a label.
+// Setting is a onced.RouteSetting, or a label.
 type Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3519,7 +3588,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3531,7 +3600,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3544,7 +3613,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Setting) GetName() string {
@@ -3575,7 +3644,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +3656,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +3669,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -3649,7 +3718,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3730,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +3743,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Header) GetName() []byte {
@@ -3702,7 +3771,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +3783,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +3796,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -3761,7 +3830,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[43]
+	mi := &file_fsm_command_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3773,7 +3842,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[43]
+	mi := &file_fsm_command_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3786,7 +3855,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3852,7 +3921,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[44]
+	mi := &file_fsm_command_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3864,7 +3933,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[44]
+	mi := &file_fsm_command_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3877,7 +3946,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{44}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -3924,7 +3993,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xa6\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xed\n" +
 	"\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
@@ -3950,7 +4019,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05allow\x18\x14 \x01(\v2\x17.onced.command.v1.AllowH\x00R\x05allow\x123\n" +
 	"\ause_key\x18\x15 \x01(\v2\x18.onced.command.v1.UseKeyH\x00R\x06useKey\x12/\n" +
 	"\x05erase\x18\x16 \x01(\v2\x17.onced.command.v1.EraseH\x00R\x05erase\x12O\n" +
-	"\x11change_api_tokens\x18\x17 \x01(\v2!.onced.command.v1.ChangeAPITokensH\x00R\x0fchangeApiTokens\x126\n" +
+	"\x11change_api_tokens\x18\x17 \x01(\v2!.onced.command.v1.ChangeAPITokensH\x00R\x0fchangeApiTokens\x12E\n" +
+	"\rchange_memory\x18\x18 \x01(\v2\x1e.onced.command.v1.ChangeMemoryH\x00R\fchangeMemory\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"\x89\x01\n" +
 	"\x0fChangeAPITokens\x12\x10\n" +
@@ -4114,7 +4184,10 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"firstToken\"4\n" +
 	"\x06UseKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\breplaces\x18\x02 \x01(\tR\breplaces\"\x06\n" +
+	"\breplaces\x18\x02 \x01(\tR\breplaces\"<\n" +
+	"\fChangeMemory\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x16\n" +
+	"\x06forget\x18\x02 \x01(\fR\x06forget\"\x06\n" +
 	"\x04Tick\"\xd6\x01\n" +
 	"\vWriteValues\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
@@ -4265,7 +4338,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -4299,20 +4372,21 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*ChecksumVerdict)(nil), // 29: onced.command.v1.ChecksumVerdict
 	(*InitCluster)(nil),     // 30: onced.command.v1.InitCluster
 	(*UseKey)(nil),          // 31: onced.command.v1.UseKey
-	(*Tick)(nil),            // 32: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 33: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 34: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 35: onced.command.v1.Import
-	(*Item)(nil),            // 36: onced.command.v1.Item
-	(*OpenOperation)(nil),   // 37: onced.command.v1.OpenOperation
-	(*ChangeRoutes)(nil),    // 38: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 39: onced.command.v1.Claim
-	(*Setting)(nil),         // 40: onced.command.v1.Setting
-	(*Response)(nil),        // 41: onced.command.v1.Response
-	(*Header)(nil),          // 42: onced.command.v1.Header
-	(*Frame)(nil),           // 43: onced.command.v1.Frame
-	(*Results)(nil),         // 44: onced.command.v1.Results
-	(*Result)(nil),          // 45: onced.command.v1.Result
+	(*ChangeMemory)(nil),    // 32: onced.command.v1.ChangeMemory
+	(*Tick)(nil),            // 33: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 34: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 35: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 36: onced.command.v1.Import
+	(*Item)(nil),            // 37: onced.command.v1.Item
+	(*OpenOperation)(nil),   // 38: onced.command.v1.OpenOperation
+	(*ChangeRoutes)(nil),    // 39: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 40: onced.command.v1.Claim
+	(*Setting)(nil),         // 41: onced.command.v1.Setting
+	(*Response)(nil),        // 42: onced.command.v1.Response
+	(*Header)(nil),          // 43: onced.command.v1.Header
+	(*Frame)(nil),           // 44: onced.command.v1.Frame
+	(*Results)(nil),         // 45: onced.command.v1.Results
+	(*Result)(nil),          // 46: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
@@ -4327,65 +4401,66 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	28, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
 	29, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
 	30, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	32, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	33, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	35, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	38, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	33, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	34, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	36, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	39, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
 	16, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
 	17, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
 	13, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
 	31, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
 	24, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
 	3,  // 21: onced.command.v1.Command.change_api_tokens:type_name -> onced.command.v1.ChangeAPITokens
-	5,  // 22: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 23: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
-	6,  // 24: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	6,  // 25: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	14, // 26: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	15, // 27: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	11, // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	9,  // 29: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
-	8,  // 30: onced.command.v1.Reserve.operation:type_name -> onced.command.v1.Call
-	40, // 31: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	12, // 32: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	12, // 33: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	10, // 34: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
-	6,  // 35: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	6,  // 36: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	6,  // 37: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	41, // 38: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	6,  // 39: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	41, // 40: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	6,  // 41: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	6,  // 42: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	6,  // 43: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	6,  // 44: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	41, // 45: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	6,  // 46: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	6,  // 47: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
-	6,  // 48: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
-	25, // 49: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
-	26, // 50: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
-	5,  // 51: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
-	6,  // 52: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
-	34, // 53: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	36, // 54: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	6,  // 55: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	41, // 56: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	11, // 57: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	37, // 58: onced.command.v1.Item.operation:type_name -> onced.command.v1.OpenOperation
-	8,  // 59: onced.command.v1.OpenOperation.call:type_name -> onced.command.v1.Call
-	39, // 60: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	40, // 61: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	42, // 62: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 63: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	45, // 64: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 65: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	66, // [66:66] is the sub-list for method output_type
-	66, // [66:66] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	32, // 22: onced.command.v1.Command.change_memory:type_name -> onced.command.v1.ChangeMemory
+	5,  // 23: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 24: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
+	6,  // 25: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	6,  // 26: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	14, // 27: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	15, // 28: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	11, // 29: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	9,  // 30: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
+	8,  // 31: onced.command.v1.Reserve.operation:type_name -> onced.command.v1.Call
+	41, // 32: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	12, // 33: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	12, // 34: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	10, // 35: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
+	6,  // 36: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	6,  // 37: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	6,  // 38: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	42, // 39: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	6,  // 40: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	42, // 41: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	6,  // 42: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	6,  // 43: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	6,  // 44: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	6,  // 45: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	42, // 46: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	6,  // 47: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	6,  // 48: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
+	6,  // 49: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
+	25, // 50: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
+	26, // 51: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
+	5,  // 52: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
+	6,  // 53: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
+	35, // 54: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	37, // 55: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	6,  // 56: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	42, // 57: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	11, // 58: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	38, // 59: onced.command.v1.Item.operation:type_name -> onced.command.v1.OpenOperation
+	8,  // 60: onced.command.v1.OpenOperation.call:type_name -> onced.command.v1.Call
+	40, // 61: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	41, // 62: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	43, // 63: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 64: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	46, // 65: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 66: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	67, // [67:67] is the sub-list for method output_type
+	67, // [67:67] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -4415,6 +4490,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_UseKey)(nil),
 		(*Command_Erase)(nil),
 		(*Command_ChangeApiTokens)(nil),
+		(*Command_ChangeMemory)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4422,7 +4498,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   45,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

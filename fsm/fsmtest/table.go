@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Table is a key table in memory. Writes take effect immediately. It is not safe for concurrent use.
@@ -20,6 +21,7 @@ type Table struct {
 	sessions  map[string]*fsm.Session
 	decisions map[fsm.DueItem]*admin.Decision
 	counts    map[string]fsm.Counts
+	memos     map[stored.Memo]string // the keys have no Value
 	meta      fsm.Meta
 }
 
@@ -35,7 +37,7 @@ func NewTable() *Table {
 	return &Table{
 		rows: map[onced.ID]*fsm.Row{}, cancels: map[canceledOwner]int64{}, counts: map[string]fsm.Counts{},
 		values: map[onced.ID]*fsm.Value{}, sessions: map[string]*fsm.Session{},
-		decisions: map[fsm.DueItem]*admin.Decision{},
+		decisions: map[fsm.DueItem]*admin.Decision{}, memos: map[stored.Memo]string{},
 	}
 }
 
@@ -43,7 +45,7 @@ func NewTable() *Table {
 func (t *Table) Clone() *Table {
 	c := &Table{
 		rows: maps.Clone(t.rows), cancels: maps.Clone(t.cancels), values: maps.Clone(t.values), counts: maps.Clone(t.counts),
-		decisions: maps.Clone(t.decisions), sessions: map[string]*fsm.Session{}, meta: t.meta,
+		decisions: maps.Clone(t.decisions), sessions: map[string]*fsm.Session{}, memos: maps.Clone(t.memos), meta: t.meta,
 	}
 	for name, s := range t.sessions { // Sessions are modified in place.
 		c.sessions[name] = new(*s)
@@ -67,6 +69,46 @@ func (t *Table) Session(name string) (*fsm.Session, error) { return t.sessions[n
 
 // Counts implements fsm.View.
 func (t *Table) Counts(tenant string) (fsm.Counts, error) { return t.counts[tenant], nil }
+
+// Attached implements fsm.View. This table never detaches a row.
+func (t *Table) Attached(_ onced.ID, row *fsm.Row) (*fsm.Row, error) { return row, nil }
+
+// Memo implements fsm.View.
+func (t *Table) Memo(day stored.Day, name string) (value string, exists bool, _ error) {
+	value, exists = t.memos[stored.Memo{Day: day, Name: name}]
+	return value, exists && t.meta.Memory.Keeps(day), nil
+}
+
+// Memos implements fsm.View.
+func (t *Table) Memos(name string) (memos []stored.Memo, _ error) {
+	for _, day := range t.meta.Memory.Days() {
+		if value, exists, _ := t.Memo(day, name); exists {
+			memos = append(memos, stored.Memo{Day: day, Name: name, Value: value})
+		}
+	}
+	return memos, nil
+}
+
+// AllMemos returns the memos in the order of day and name.
+func (t *Table) AllMemos() (memos []stored.Memo) {
+	for m, value := range t.memos {
+		if t.meta.Memory.Keeps(m.Day) {
+			memos = append(memos, stored.Memo{Day: m.Day, Name: m.Name, Value: value})
+		}
+	}
+	slices.SortFunc(memos, func(a, b stored.Memo) int { return cmp.Or(cmp.Compare(a.Day, b.Day), cmp.Compare(a.Name, b.Name)) })
+	return memos
+}
+
+// PutMemo implements fsm.Tx.
+func (t *Table) PutMemo(m stored.Memo, exists bool) {
+	key := stored.Memo{Day: m.Day, Name: m.Name}
+	if exists {
+		t.memos[key] = m.Value
+	} else {
+		delete(t.memos, key)
+	}
+}
 
 // Meta implements fsm.View.
 func (t *Table) Meta() fsm.Meta { return t.meta }

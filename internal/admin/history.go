@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // History returns what the records do not contain: who settled or deleted a record, and how often its response was
@@ -23,6 +24,8 @@ type KeyHistory struct {
 	Attempts  []onced.Attempt // like Record.Attempts, but also for a key that is unused again
 	Steps     []StepHistory
 	Step      *onced.Step // like Record.Step, but also for a step that has not happened
+	// Remembered has the days on which requests with this key were completed whose records have ended, the oldest first.
+	Remembered []stored.Day
 }
 
 // StepHistory is the history of one step of an operation.

@@ -30,6 +30,8 @@ type ClusterStatus struct {
 
 	Encryption *Encryption `json:"encryption,omitempty"` // nil if no member has an encryption key
 
+	Remembered *MemoryStatus `json:"remembered,omitempty"` // nil below MemoryLevel
+
 	// Assess sets these fields.
 	Health   Health   `json:"health"`
 	Problems []string `json:"problems"` // each problem and how to fix it
@@ -121,7 +123,8 @@ type MemberInfo struct {
 	API             string                  `json:"api,omitempty"`               // the base URL of its HTTP API, or "" if other machines cannot reach it
 	StartedAt       onced.Instant           `json:"started_at,omitempty"`
 	DiskFreeBytes   uint64                  `json:"disk_free_bytes,omitempty"`
-	DiskMinBytes    uint64                  `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
+	DiskMinBytes    uint64                  `json:"disk_min_bytes,omitempty"`   // with less free space, the member is not ready
+	RememberedLimit uint64                  `json:"remembered_limit,omitempty"` // how many remembered keys it has room for
 	Certificates    []Certificate           `json:"certificates,omitempty"`
 	Trust           *Trust                  `json:"trust,omitempty"` // nil if the cluster port uses cleartext
 	Traffic         *Traffic                `json:"traffic,omitempty"`

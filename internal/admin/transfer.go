@@ -24,7 +24,7 @@ type Transfer interface {
 	Import(ctx context.Context, r ImportRequest) ([]ImportOutcome, error)
 
 	// Export returns a page of the items of all tenants: first the records, then the values, each ordered by tenant,
-	// scope, and key. cursor is the previous page's NextCursor, or "".
+	// scope, and key, and then the remembered keys (see MemoItem). cursor is the previous page's NextCursor, or "".
 	Export(ctx context.Context, cursor string) (ExportResult, error)
 }
 
@@ -181,6 +181,9 @@ func (i *Item) Validate() error {
 		return onced.Problemf(onced.CodeInvalidRequest, `"operation" requires a completed or unknown record that is not a step`)
 	case i.Operation != nil && i.Operation.Name != "" && (i.State != onced.StateUnknown || i.Erased):
 		return onced.Problemf(onced.CodeInvalidRequest, `an "operation" with a name requires an unknown record that is not erased`)
+	case IsMemoID(i.ID):
+		_, err := i.Memos()
+		return err
 	case i.Value == nil:
 		return i.validateRecord()
 	case i.Response != nil || i.State == onced.StateExpired:

@@ -5,6 +5,8 @@ package disk
 import (
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"syscall"
 )
 
@@ -27,4 +29,18 @@ func openFilesLimit() string {
 		return ""
 	}
 	return fmt.Sprintf(" (%d)", limit.Cur)
+}
+
+// SameFileSystem reports whether two paths are on the same file system, or will be once they are created.
+func SameFileSystem(a, b string) bool { return deviceOf(a) == deviceOf(b) }
+
+func deviceOf(path string) uint64 {
+	info, err := os.Stat(path)
+	if err == nil {
+		return uint64(info.Sys().(*syscall.Stat_t).Dev) // Its type differs between systems.
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return deviceOf(parent)
+	}
+	return 0
 }

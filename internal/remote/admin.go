@@ -147,3 +147,26 @@ func (c *Client) Report(ctx context.Context, r reports.Report) error {
 	_, err := c.do(ctx, &request{method: http.MethodPost, path: "/v1/reports", body: body, once: true, decode: func([]byte) error { return nil }})
 	return err
 }
+
+var _ admin.RememberedGuards = (*Client)(nil)
+
+// FindRemembered implements admin.RememberedGuards.
+func (c *Client) FindRemembered(ctx context.Context, q admin.GuardQuery) ([]admin.RememberedOperation, error) {
+	return doAndDecode(ctx, c, rememberedRequest(http.MethodGet, q, url.Values{}), wire.DecodeRemembered)
+}
+
+// AllowRemembered implements admin.RememberedGuards. It does not send who, because the API token says that.
+func (c *Client) AllowRemembered(ctx context.Context, q admin.GuardQuery, _, reason string) ([]admin.RememberedOperation, error) {
+	return doAndDecode(ctx, c, rememberedRequest(http.MethodDelete, q, url.Values{"reason": {reason}}), wire.DecodeRemembered)
+}
+
+func rememberedRequest(method string, q admin.GuardQuery, query url.Values) *request {
+	query.Set("label_value", q.Value)
+	if q.Guard != "" {
+		query.Set("guard", q.Guard)
+	}
+	if q.Tenant == "" {
+		query.Set("all_tenants", "true")
+	}
+	return &request{method: method, path: "/v1/remembered?" + query.Encode(), tenant: q.Tenant}
+}

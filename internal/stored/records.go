@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"regexp"
+	"strings"
 
 	"github.com/onced/onced"
 )
@@ -38,6 +39,20 @@ func ErasedFingerprint(id onced.ID, fingerprint string) string {
 	if fingerprint == "" || erasedFingerprint.MatchString(fingerprint) {
 		return fingerprint
 	}
+	return erasedPrefix + hex.EncodeToString([]byte(fingerprintHash(id, fingerprint)[:erasedHashBytes]))
+}
+
+const (
+	erasedPrefix    = "erased:"
+	erasedHashBytes = 2
+)
+
+// fingerprintHash returns a short hash of a fingerprint. That of its ErasedFingerprint is a prefix of it.
+func fingerprintHash(id onced.ID, fingerprint string) string {
+	if strings.HasPrefix(fingerprint, erasedPrefix) && erasedFingerprint.MatchString(fingerprint) {
+		hash, _ := hex.DecodeString(fingerprint[len(erasedPrefix):]) // The pattern has checked it.
+		return string(hash)
+	}
 	sum := sha256.Sum256([]byte("onced erased fingerprint v1\n" + id.Tenant + "\n" + id.Scope + "\n" + string(id.Key) + "\n" + fingerprint))
-	return "erased:" + hex.EncodeToString(sum[:2])
+	return string(sum[:requestHashBytes])
 }

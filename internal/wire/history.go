@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 type historyBody struct {
@@ -13,6 +14,8 @@ type historyBody struct {
 	Attempts  []onced.Attempt `json:"attempts,omitempty"`
 	Steps     []stepBody      `json:"steps,omitempty"`
 	Step      *onced.Step     `json:"step,omitzero"`
+
+	Remembered []stored.Day `json:"remembered,omitempty"`
 }
 
 type stepBody struct {
@@ -61,7 +64,7 @@ func decisionsOf(bodies []decisionBody) []admin.Decision {
 // EncodeKeyHistory returns the history of a key as JSON. It includes the decisions only if the caller may see them.
 func EncodeKeyHistory(h admin.KeyHistory, withDecisions bool) []byte {
 	b := historyBody{Replays: &replaysBody{h.Replays.Count, h.Replays.LastAt, h.Replays.Since, h.Replays.Complete}}
-	b.Attempts, b.Step = h.Attempts, h.Step
+	b.Attempts, b.Step, b.Remembered = h.Attempts, h.Step, h.Remembered
 	for _, s := range h.Steps {
 		b.Steps = append(b.Steps, stepBody{s.Name, newRecord(s.Record), s.Attempts})
 	}
@@ -81,6 +84,7 @@ func DecodeKeyHistory(data []byte) (admin.KeyHistory, error) {
 		return admin.KeyHistory{}, errors.New("the response is not the history of a key")
 	}
 	h := admin.KeyHistory{Replays: admin.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts, Step: b.Step}
+	h.Remembered = b.Remembered
 	for _, s := range b.Steps {
 		record, err := s.Record.record()
 		if err != nil {

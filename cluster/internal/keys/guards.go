@@ -15,11 +15,10 @@ func (k *Calls) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, 
 		return onced.Record{}, err
 	}
 	if r.Token == 0 {
-		found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
-		if err != nil {
+		var err error
+		if r.Token, err = k.tokenToChange(ctx, r.ID); err != nil {
 			return onced.Record{}, err
 		}
-		r.Token = found.Token
 	}
 	return k.submitForRecord(ctx, r.ID, fsm.AllowCommand(r))
 }

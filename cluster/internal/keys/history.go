@@ -20,6 +20,9 @@ func (k *Calls) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, 
 		return admin.KeyHistory{}, err
 	}
 	history, err := fsm.HistoryOf(id, k.table.Meta(), k.table.Row)
+	if err == nil {
+		history.Remembered, err = k.rememberedDays(id)
+	}
 	if err != nil {
 		return admin.KeyHistory{}, Unavailable(err)
 	}

@@ -48,11 +48,11 @@ func (k *Calls) Forget(ctx context.Context, r onced.ForgetRequest) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
-	found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
+	token, err := k.tokenToChange(ctx, r.ID)
 	if err != nil {
 		return err
 	}
-	result, err := k.submit(ctx, fsm.ForgetCommand(r, found.Token), propose.CallerOwner)
+	result, err := k.submit(ctx, fsm.ForgetCommand(r, token), propose.CallerOwner)
 	switch {
 	case err != nil:
 		return err

@@ -26,15 +26,60 @@ func (k *Calls) Import(ctx context.Context, r admin.ImportRequest) ([]admin.Impo
 	if err := k.node.CheckIntake(); err != nil && slices.ContainsFunc(r.Items, isUsers) {
 		return nil, err
 	}
-	result, err := k.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
-	if err != nil {
+	if err := k.checkMemoLevel(ctx, r.Items); err != nil {
 		return nil, err
 	}
-	outcomes, err := fsm.ImportResult(result)
-	if err != nil {
-		return nil, err
+	var outcomes []admin.ImportOutcome
+	part := r
+	for rest := r.Items; ; part.Routes = nil {
+		n := itemsOfOneCommand(rest)
+		part.Items, rest = rest[:n], rest[n:]
+		result, err := k.submit(ctx, fsm.ImportCommand(part), propose.CallerOwner)
+		if err != nil {
+			return nil, err
+		}
+		more, err := fsm.ImportResult(result)
+		if err != nil {
+			return nil, err
+		}
+		outcomes = append(outcomes, more...)
+		if len(rest) == 0 {
+			return outcomes, k.eraseCopies(ctx, r.Items)
+		}
 	}
-	return outcomes, k.eraseCopies(ctx, r.Items)
+}
+
+func hasMemos(item admin.Item) bool { return admin.IsMemoID(item.ID) }
+
+// checkMemoLevel refuses memos while the table would store them as records, which would refuse no retry.
+func (k *Calls) checkMemoLevel(ctx context.Context, items []admin.Item) error {
+	if !slices.ContainsFunc(items, hasMemos) {
+		return nil
+	}
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
+	defer cancel()
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return Unavailable(fmt.Errorf("importing: %w", err))
+	}
+	if k.table.Meta().Memory == nil {
+		return onced.Problemf(onced.CodeInvalidRequest, "remembered keys need feature level %d; start and upgrade all nodes first", admin.MemoryLevel)
+	}
+	return nil
+}
+
+// itemsOfOneCommand returns how many of the first items can be applied together. Many memos would hold up other requests.
+func itemsOfOneCommand(items []admin.Item) int {
+	const maxMemoBytes = 64 << 10
+	var bytes int
+	for i, item := range items {
+		if hasMemos(item) {
+			bytes += item.BodySize()
+		}
+		if bytes >= maxMemoBytes {
+			return i + 1
+		}
+	}
+	return len(items)
 }
 
 // Export implements admin.Transfer.

@@ -48,6 +48,7 @@ type node interface {
 	admin.History
 	onced.Lookups
 	onced.Guards
+	admin.RememberedGuards
 	onced.Eraser
 	admin.Transfer
 	admin.APITokens
@@ -167,6 +168,14 @@ func (l *listeners) checkFree(setting, addr string) error {
 	return listener.Close()
 }
 
+// backupsOnDataDisk returns how many scheduled backups can be on the disk of the data directory at once.
+func backupsOnDataDisk(backupDir, dataDir string, keep int) int {
+	if backupDir == "" || !disk.SameFileSystem(backupDir, dataDir) {
+		return 0
+	}
+	return keep + 1 // The oldest one is deleted after the next one is complete.
+}
+
 // openNode opens the node. It returns before the cluster has a leader.
 func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	cache, err := cacheSize(s.settings.CacheSize, usableMemory())
@@ -175,6 +184,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	}
 	c := cluster.Config{
 		CacheBytes:       cache,
+		BackupsOnDisk:    backupsOnDataDisk(s.settings.BackupDir, s.settings.DataDir, int(s.settings.BackupKeep)),
 		NodeID:           s.settings.NodeID,
 		DataDir:          s.settings.DataDir,
 		ClusterAddr:      s.settings.ClusterAddr,
@@ -248,6 +258,7 @@ func (s *nodeServer) openHandlers() error {
 			Lookups:          s.node,
 			Eraser:           s.node,
 			Guards:           s.node,
+			Remembered:       s.node,
 			Routes:           s.node.Routes(),
 			Tokens:           s.clusterTokens(),
 			Reporter:         &s.reports,

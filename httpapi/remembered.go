@@ -1,0 +1,56 @@
+package httpapi
+
+import (
+	"log/slog"
+	"net/http"
+
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/wire"
+)
+
+// addRemembered adds the endpoints for the operations that a guard remembers after their records have ended.
+func addRemembered(routes map[string]methods) {
+	query := []string{"label_value", "guard", "all_tenants"}
+	routes["/v1/remembered"] = methods{
+		"GET":    {name: "remembered", right: tokens.MayReadKeys, params: query, serve: (*call).findRemembered},
+		"DELETE": {name: "remembered_allow", right: tokens.MaySettleKeys, params: append(query, "reason"), serve: (*call).allowRemembered},
+	}
+}
+
+func (c *call) guardQuery() (admin.GuardQuery, error) {
+	tenant, _, err := c.listedTenant()
+	return admin.GuardQuery{Tenant: tenant, Guard: c.params["guard"], Value: c.params["label_value"]}, err
+}
+
+func (c *call) findRemembered() error {
+	q, err := c.guardQuery()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.context(0, false)
+	defer cancel()
+	operations, err := c.Remembered.FindRemembered(ctx, q)
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodeRemembered(operations))
+	return nil
+}
+
+func (c *call) allowRemembered() error {
+	q, err := c.guardQuery()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.operatorContext(true)
+	defer cancel()
+	reason := c.params["reason"]
+	operations, err := c.Remembered.AllowRemembered(ctx, q, c.caller.Name, reason)
+	c.audit("allow", err, slog.String("tenant", q.Tenant), slog.String("guard", q.Guard), slog.Int("remembered", len(operations)), slog.String("reason", reason))
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodeRemembered(operations))
+	return nil
+}

@@ -1,0 +1,195 @@
+package stored
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// This file has the hashes by which a cluster remembers a request after its record has ended (spec §3.21).
+
+// Day is a date in UTC, as the number of days since 1970.
+type Day int32
+
+const dayMs = 24 * 60 * 60 * 1000
+
+// RememberedDays is for how many days after the day of its completion a request is remembered.
+const RememberedDays = 30
+
+// DayOf returns the day of an instant.
+func DayOf(at onced.Instant) Day { return Day(at / dayMs) }
+
+// Start returns the first instant of the day.
+func (d Day) Start() onced.Instant { return onced.Instant(d) * dayMs }
+
+// String returns a text such as 2027-01-08.
+func (d Day) String() string { return d.Start().Time().Format(time.DateOnly) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (d Day) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *Day) UnmarshalText(text []byte) error {
+	date, err := time.Parse(time.DateOnly, string(text))
+	*d = DayOf(onced.InstantOf(date))
+	return err
+}
+
+// Memo is what remains of a key, or of its once_per. A day has one memo for each name. The parts are hashes with these lengths:
+//
+//	          Name                             Value
+//	a key     k tenant(2) id(8)                fingerprint(0, 2, or 4) tag(0 or 4)
+//	a guard   g label(6) tenant(6) guard(4)    the name of its key, without the k
+//
+// A guard's memo counts only while its day has the memo of that key, so deleting a key's memo also opens its guard.
+// Among a billion memos, a request matches a wrong one with a probability below 1 in 10^19. Only the guards of one value
+// and tenant, and the requests of one key, are closer: 1 in 4 billion.
+type Memo struct {
+	Day         Day // of the completion
+	Name, Value string
+}
+
+const (
+	keyMemo   = "k"
+	guardMemo = "g"
+
+	tenantHashBytes  = 2
+	keyNameBytes     = len(keyMemo) + tenantHashBytes + 8
+	requestHashBytes = 4 // of a fingerprint, and of a tag
+
+	guardLabelEnd  = len(guardMemo) + 6
+	guardTenantEnd = guardLabelEnd + 6
+	guardNameBytes = guardTenantEnd + 4
+)
+
+// hashParts returns the first bytes of a digest of texts, of which only the last can contain a line break.
+func hashParts(bytes int, parts ...string) string {
+	text := append(make([]byte, 0, 256), "onced memo v1"...)
+	for _, part := range parts {
+		text = append(append(text, '\n'), part...)
+	}
+	sum := sha256.Sum256(text)
+	return string(sum[:bytes])
+}
+
+// KeyName returns the name of a key's memo.
+func KeyName(id onced.ID) string {
+	const idHashBytes = keyNameBytes - len(keyMemo) - tenantHashBytes
+	return keyMemo + hashParts(tenantHashBytes, id.Tenant) + hashParts(idHashBytes, id.Tenant, id.Scope, string(id.Key))
+}
+
+// RequestHash returns the value of a key's memo. The fingerprint can be an ErasedFingerprint. The value "" stands for any request.
+func RequestHash(id onced.ID, fingerprint, owner string) string {
+	hash := fingerprintHash(id, fingerprint)
+	if tag := TagOf(owner); tag != "" {
+		hash += hashParts(requestHashBytes, id.Tenant, id.Scope, string(id.Key), tag)
+	}
+	return hash
+}
+
+// splitRequestHash returns the parts of a RequestHash. Either can be "".
+func splitRequestHash(hash string) (fingerprint, tag string) {
+	if len(hash) <= requestHashBytes {
+		return hash, ""
+	}
+	return hash[:len(hash)-requestHashBytes], hash[len(hash)-requestHashBytes:]
+}
+
+// IsRequest reports whether a key's memo stands for the request with a RequestHash.
+func (m Memo) IsRequest(hash string) bool {
+	remembered, rememberedTag := splitRequestHash(m.Value)
+	fingerprint, tag := splitRequestHash(hash)
+	if rememberedTag != "" && tag != "" {
+		return rememberedTag == tag
+	}
+	return strings.HasPrefix(fingerprint, remembered)
+}
+
+// Merge returns the value with which m replaces a memo of the same day and name. That of a key stands for both requests.
+func (m Memo) Merge(old string) string {
+	switch {
+	case m.IsGuard() || m.Value == old:
+		return m.Value
+	case len(old) >= erasedHashBytes && strings.HasPrefix(m.Value, old[:erasedHashBytes]):
+		return old[:erasedHashBytes]
+	}
+	return ""
+}
+
+// GuardPrefix returns how the names of the guards for a label's value begin. label is a digest of that value. If tenant is "",
+// the prefix covers all tenants.
+func GuardPrefix(label, tenant string) string {
+	prefix := guardMemo + hashParts(guardLabelEnd-len(guardMemo), label)
+	if tenant == "" {
+		return prefix
+	}
+	return prefix + hashParts(guardTenantEnd-guardLabelEnd, tenant, label)
+}
+
+// GuardSuffix returns how the name of a guard ends in each tenant. guard is a digest of its name and value.
+func GuardSuffix(guard string) string { return hashParts(guardNameBytes-guardTenantEnd, guard) }
+
+// GuardMemo returns the memo of a guard that the key of m blocks.
+func (m Memo) GuardMemo(name string) Memo { return Memo{m.Day, name, m.Name[len(keyMemo):]} }
+
+// IsGuard reports whether m is the memo of a guard.
+func (m Memo) IsGuard() bool { return strings.HasPrefix(m.Name, guardMemo) }
+
+// KeyName returns the name of the key that m belongs to.
+func (m Memo) KeyName() string {
+	if m.IsGuard() {
+		return keyMemo + m.Value
+	}
+	return m.Name
+}
+
+// MayBelongTo reports whether m can be a memo of the tenant. That is also true for 1 in 65,536 others.
+func (m Memo) MayBelongTo(tenant string) bool {
+	return strings.HasPrefix(m.KeyName(), keyMemo+hashParts(tenantHashBytes, tenant))
+}
+
+// IsValid reports whether the name and the value of m have one of the forms of a Memo.
+func (m Memo) IsValid() bool {
+	if m.IsGuard() {
+		return len(m.Name) == guardNameBytes && len(m.KeyName()) == keyNameBytes
+	}
+	isRequestHash := len(m.Value) <= 2*requestHashBytes && len(m.Value)%erasedHashBytes == 0
+	return strings.HasPrefix(m.Name, keyMemo) && len(m.Name) == keyNameBytes && isRequestHash
+}
+
+// AppendMemos appends the encoding of memos to b.
+func AppendMemos(b []byte, memos ...Memo) []byte {
+	for _, m := range memos {
+		b = binary.BigEndian.AppendUint32(b, uint32(m.Day))
+		b = append(b, byte(len(m.Name)), byte(len(m.Value)))
+		b = append(append(b, m.Name...), m.Value...)
+	}
+	return b
+}
+
+var errDamagedMemos = errors.New("the remembered keys are damaged")
+
+// DecodeMemos is the inverse of AppendMemos.
+func DecodeMemos(b []byte) (memos []Memo, _ error) {
+	const headBytes = 6
+	for rest := string(b); rest != ""; {
+		if len(rest) < headBytes {
+			return nil, errDamagedMemos
+		}
+		nameEnd := headBytes + int(rest[4])
+		end := nameEnd + int(rest[5])
+		if len(rest) < end {
+			return nil, errDamagedMemos
+		}
+		m := Memo{Day(binary.BigEndian.Uint32([]byte(rest[:4]))), rest[headBytes:nameEnd], rest[nameEnd:end]}
+		if !m.IsValid() {
+			return nil, errDamagedMemos
+		}
+		memos, rest = append(memos, m), rest[end:]
+	}
+	return memos, nil
+}
