@@ -63,7 +63,7 @@ func (a *app) PutCounts(_ string, c fsm.Counts) { a.keys, a.open = int8(c.Keys),
 
 // Meta implements fsm.View.
 func (a *app) Meta() fsm.Meta {
-	return fsm.Meta{Clock: int64(a.tableTime), LastToken: uint64(a.lastToken), RaisedLevel: fsm.Version, Routes: a.pool.routes[a.routes]}
+	return newMeta(a.tableTime, a.lastToken, a.pool.routes[a.routes])
 }
 
 // PutMeta implements fsm.Tx.

@@ -200,6 +200,7 @@ func (m *serviceModel) describe(w *appWorld, e event) string {
 // app is an appWorld that an event is changing.
 type app struct {
 	noValues
+	noMemos
 	appWorld
 	progress
 	*serviceModel

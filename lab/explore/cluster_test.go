@@ -10,6 +10,7 @@ import (
 // sim is a state of the search that an event is changing.
 type sim struct {
 	noValues
+	noMemos
 	world
 	progress
 	rules  *Scenario

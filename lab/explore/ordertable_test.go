@@ -69,7 +69,7 @@ func (s *shop) PutCounts(string, fsm.Counts) {}
 
 // Meta implements fsm.View.
 func (s *shop) Meta() fsm.Meta {
-	return fsm.Meta{Clock: int64(s.tableTime), LastToken: uint64(s.lastToken), RaisedLevel: fsm.Version, Routes: s.pool.routes[s.routes]}
+	return newMeta(s.tableTime, s.lastToken, s.pool.routes[s.routes])
 }
 
 // PutMeta implements fsm.Tx.

@@ -159,6 +159,7 @@ func (m *orderModel) describe(w *orderWorld, e event) string {
 // shop is an orderWorld that an event is changing.
 type shop struct {
 	noValues
+	noMemos
 	orderWorld
 	progress
 	*orderModel

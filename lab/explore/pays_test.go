@@ -67,6 +67,7 @@ const (
 // till is a paysWorld that an event is changing, and also its model.
 type till struct {
 	noValues
+	noMemos
 	paysWorld
 	progress
 	rules   Pays
@@ -302,7 +303,7 @@ func (t *till) PutRow(id onced.ID, old, row *fsm.Row) {
 }
 
 func (t *till) Meta() fsm.Meta {
-	return fsm.Meta{Clock: int64(t.now), LastToken: uint64(t.lastToken), RaisedLevel: fsm.Version, Routes: t.pool.routes[t.routes]}
+	return newMeta(t.now, t.lastToken, t.pool.routes[t.routes])
 }
 
 func (t *till) PutMeta(m fsm.Meta) {

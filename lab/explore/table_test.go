@@ -7,6 +7,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 var key = onced.ID{Tenant: "t", Key: "k"}
@@ -128,6 +129,28 @@ func (noValues) PutValue(onced.ID, *fsm.Value, *fsm.Value) { panic("the world ha
 // PutSession implements fsm.Tx.
 func (noValues) PutSession(string, *fsm.Session, int) { panic("the world has no values") }
 
+// noMemos is a table that remembers no request, because no record of the world that could be remembered ends.
+type noMemos struct{}
+
+// Attached implements fsm.View. The table never detaches a row.
+func (noMemos) Attached(_ onced.ID, row *fsm.Row) (*fsm.Row, error) { return row, nil }
+
+// Memo implements fsm.View.
+func (noMemos) Memo(stored.Day, string) (string, bool, error) { return "", false, nil }
+
+// Memos implements fsm.View.
+func (noMemos) Memos(string) ([]stored.Memo, error) { return nil, nil }
+
+// PutMemo implements fsm.Tx.
+func (noMemos) PutMemo(stored.Memo, bool) { panic("the world remembers no requests") }
+
+var emptyMemory = &fsm.Memory{}
+
+// newMeta returns the metadata of a table with noMemos that has always had the latest feature level.
+func newMeta(clock int32, lastToken uint8, routes *fsm.Routes) fsm.Meta {
+	return fsm.Meta{Clock: int64(clock), LastToken: uint64(lastToken), RaisedLevel: fsm.Version, Routes: routes, Memory: emptyMemory}
+}
+
 // PutDecision implements fsm.Tx. No command reads a decision.
 func (s *sim) PutDecision(fsm.DueItem, *admin.Decision) {}
 
@@ -139,7 +162,7 @@ func (s *sim) PutCounts(string, fsm.Counts) {}
 
 // Meta implements fsm.View.
 func (s *sim) Meta() fsm.Meta {
-	return fsm.Meta{Clock: int64(s.tableTime), LastToken: uint64(s.lastToken), RaisedLevel: fsm.Version, Routes: s.pool.routes[s.gap.routes]}
+	return newMeta(s.tableTime, s.lastToken, s.pool.routes[s.gap.routes])
 }
 
 // PutMeta implements fsm.Tx.
