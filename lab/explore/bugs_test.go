@@ -153,6 +153,38 @@ var bugs = []bug{{
 	file: "fsm/steps.go", old: "	steps := slices.Clone(r.parent.row.Extra.Steps)",
 	new:      "	if r.Pays != nil && r.parent.row.named().Replaced {\n		return nil, OutcomeCanceledForKey, nil\n	}\n	steps := slices.Clone(r.parent.row.Extra.Steps)",
 	scenario: "pays resume", broken: notFinished,
+}, {
+	name: "only the sweeper writes the memory",
+	file: "fsm/reserve.go", old: "err := x.loadRetired(r)", new: "err := x.load(r)",
+	scenario: "late retry", broken: wrongDecision(runs, keyExpired),
+}, {
+	name: "the memory has declines",
+	file: "fsm/remember.go", old: "!standing.Declined && ", new: "",
+	scenario: "late retry", broken: wrongDecision(keyExpired, runs),
+}, {
+	name: "the memory has the declines of an earlier release",
+	file: "fsm/remember.go", old: "r.CompletedAt <= m.Memory.Since", new: "false",
+	scenario: "late upgrade", broken: wrongDecision(keyExpired, runs),
+}, {
+	name: "the memory ends a day early",
+	file: "fsm/memory.go", old: "dayOf(now)-stored.RememberedDays,", new: "dayOf(now)-stored.RememberedDays+1,",
+	scenario: "late retry", broken: "although it has room for it",
+}, {
+	name: "the memory refuses a caller with its own period",
+	file: "fsm/remember.go", old: "if hasOwnPeriod(r.RetentionMs, r.TombstoneMs) {", new: "if false {",
+	scenario: "late periods", broken: wrongDecision(keyExpired, runs),
+}, {
+	name: "the memory misses an ended member of a guard",
+	file: "fsm/remember.go", old: "ids = append(ids, g.members...)", new: "_ = g",
+	scenario: "late order", broken: wrongDecision(runs, alreadyDone),
+}, {
+	name: "the memory of a guard stays in its account",
+	file: "fsm/remember.go", old: "[]onced.ID{own, guard}", new: "[]onced.ID{own}",
+	scenario: "late accounts", broken: wrongDecision(runs, alreadyDone),
+}, {
+	name: "the memory exceeds its limit",
+	file: "fsm/memory.go", old: "m.Total() > m.Limit", new: "m.Total() > m.Limit+1",
+	scenario: "late limit", broken: "more than its limit",
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.

@@ -63,6 +63,18 @@
 //   - A question or a refusal leaves an unused key unused, and a key that the answer paid has settled never replays.
 //   - With proof, one later request settles all outcomes, and runs unless the order is paid.
 //
+// # Remembered requests
+//
+// A fifth world, in the files memory*_test.go, has requests that arrive during a month. Time jumps to the end of a retention,
+// to day 29, and to both sides of the end of day 30. The sweeper runs at any moment, or never. An operator forgets, allows, or
+// erases a key, the leader sets a limit, and the feature level rises. Package fsm decides each command on an fsmtest.Table.
+// An oracle that follows the specification decides each reserve too. Instead of faults, the numbers of runs and of an
+// operator's actions are limited. These are the invariants:
+//
+//   - A request runs exactly if the specification says so, and otherwise gets the refusal or the replay that it prescribes.
+//   - The cluster forgets a day only if it is too old or exceeds the limit, and never remembers it again.
+//   - Once the sweeper has caught up, the cluster remembers no more than its limit.
+//
 // # Running the search
 //
 // With the tag exhaustive, the tests search all histories with up to 3 faults, or about 2 in the other worlds. A gap counts as one.

@@ -32,6 +32,9 @@ func TestSearch(t *testing.T) {
 		s.Periods += int32(faults(t)) - 3
 		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newPaysModel(s)) })
 	}
+	for _, s := range months {
+		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newLateModel(s)) })
+	}
 }
 
 func checkSearch[W comparable](t *testing.T, m model[W]) {

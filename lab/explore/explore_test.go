@@ -1,6 +1,10 @@
 package explore
 
-import "github.com/onced/onced/internal/routelist"
+import (
+	"time"
+
+	"github.com/onced/onced/internal/routelist"
+)
 
 // scenarios are the policies for an unknown outcome, with the defaults of a route. Only the
 // retention is short, so that late calls can meet the next use of the key. With a short lease, a
@@ -53,4 +57,48 @@ var payments = []Pays{
 	{Name: "pays restore", Requests: 2, Periods: 3, Proof: true, Restore: true},
 	{Name: "pays resume", Requests: 2, Periods: 3, Proof: true, Named: true},
 	{Name: "pays race", Requests: 3, Periods: 1, Proof: true, Named: true}, // a first attempt, a resume, and a retry
+}
+
+// months are the scenarios with remembered requests.
+var months = []Late{
+	{Name: "late retry", Runs: 3, Actions: 1, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X"},
+		{account: "ann", key: "A", payload: "Y"},
+	}},
+	{Name: "late periods", Runs: 2, Actions: 1, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X", oncePer: true},
+		{account: "ann", key: "A", payload: "X", tombstone: day},
+		{account: "ann", key: "A", payload: "X", tombstone: day / 2}, // Its period ends exactly at the second moment.
+		{account: "ann", key: "A", payload: "X", retention: day - time.Second},
+		{account: "ann", key: "A", payload: "X", retention: 30 * day},
+		{account: "ann", key: "B", payload: "X", oncePer: true, tombstone: day},
+	}},
+	{Name: "late order", Runs: 2, Actions: 2, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X", oncePer: true},
+		{account: "ann", key: "A", payload: "Y"},
+		{account: "ann", key: "B", payload: "X", oncePer: true},
+	}},
+	{Name: "late accounts", Runs: 2, Actions: 1, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X", oncePer: true, across: true},
+		{account: "ann", key: "B", payload: "X", oncePer: true},
+		{account: "bob", key: "A", payload: "X", oncePer: true, across: true},
+		{account: "bob", key: "B", payload: "X", oncePer: true},
+	}},
+	// This scenario has no operator. A guard remembers one key for each day, so forgetting that key also frees it of the other.
+	{Name: "late observer", Runs: 2, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X", oncePer: true},
+		{account: "ann", key: "B", payload: "X", oncePer: true, observes: true},
+	}},
+	{Name: "late limit", Runs: 3, Limit: 2, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X"},
+		{account: "ann", key: "B", payload: "X", oncePer: true},
+	}},
+	{Name: "late limit with an operator", Runs: 2, Actions: 1, Limit: 3, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X"},
+		{account: "ann", key: "B", payload: "X", oncePer: true, across: true},
+	}},
+	{Name: "late upgrade", Runs: 2, Actions: 1, Upgrade: true, Requests: []lateRequest{
+		{account: "ann", key: "A", payload: "X"},
+		{account: "ann", key: "B", payload: "X", oncePer: true},
+	}},
 }
