@@ -30,7 +30,7 @@ import (
 //
 //   - [onced.Keeper]: Reserve, Complete, Renew, Release, Get, List, Resolve, and Forget
 //   - [onced.Guards]: Allow
-//   - [admin.RememberedGuards]: FindRemembered and AllowRemembered
+//   - [admin.Memory]: FindRemembered and AllowRemembered
 //   - [onced.Lookups]: Questions and Answer
 //   - [admin.History]: KeyHistory and ListDecisions
 //   - [admin.Searcher]: Search

@@ -15,17 +15,6 @@ import (
 // A record's memos are written when its ended row is deleted or replaced. The sweeper can lag, so whatever reads memos first
 // retires the ended rows that could add to them.
 
-const (
-	// A record is remembered if its retention is in this range, in milliseconds. With less, its caller wants keys to end soon.
-	minRememberedRetention = 24 * 60 * 60 * 1000
-	maxRememberedRetention = stored.RememberedDays*minRememberedRetention - 1
-)
-
-// hasOwnPeriod reports whether a caller has chosen when its keys end, which replaces the memory.
-func hasOwnPeriod(retention, tombstone int64) bool {
-	return tombstone != 0 || retention < minRememberedRetention
-}
-
 func isOwnScope(scope string) bool { return strings.HasPrefix(scope, "onced:") }
 
 // mayRemember reports whether a row has ended, and is remembered unless its response is a decline. r can be nil.
@@ -33,7 +22,7 @@ func (m Meta) mayRemember(id onced.ID, r *Row) bool {
 	if r == nil || r.Phase != PhaseCompleted || m.Clock < r.ExpiresAt() {
 		return false
 	}
-	if hasOwnPeriod(r.Retention, r.Tombstone) || r.Retention > maxRememberedRetention || isOwnScope(id.Scope) {
+	if !stored.IsRemembered(duration(r.Retention), duration(r.Tombstone)) || isOwnScope(id.Scope) {
 		return false
 	}
 	standing := r.extra().Standing
@@ -86,8 +75,11 @@ func guardName(guard onced.ID) string {
 	return stored.GuardPrefix(key[:LabelPrefixBytes], guard.Tenant) + stored.GuardSuffix(key)
 }
 
-// GuardSearch returns how the names of the memos for a query begin, and which of the memos with that prefix it selects.
-func GuardSearch(q admin.GuardQuery) (prefix string, selects func(stored.Memo) bool) {
+// MemoSearch returns how the names of the memos for a query begin, and which of the memos with that prefix it selects.
+func MemoSearch(q admin.MemoryQuery) (prefix string, selects func(stored.Memo) bool) {
+	if q.Key != "" {
+		return stored.KeyPrefix(q.Key, q.Tenant), func(stored.Memo) bool { return true }
+	}
 	subject := &onced.Subject{Labels: map[string]string{"": q.Value}}
 	key := string(GuardID(q.Tenant, subject, onced.Guard{Name: q.Guard}).Key)
 	label := key[:LabelPrefixBytes]
@@ -164,7 +156,7 @@ func (x executor) loadRetired(r *request) error {
 // recall returns the memos with a name that are recent enough to refuse a request.
 func (x reader) recall(r *request, name string) ([]stored.Memo, error) {
 	memos, err := x.Memos(name)
-	if hasOwnPeriod(r.RetentionMs, r.TombstoneMs) {
+	if stored.HasOwnPeriod(duration(r.RetentionMs), duration(r.TombstoneMs)) {
 		isOver := func(m stored.Memo) bool { return int64(m.Day.Start())+r.RetentionMs+r.TombstoneMs <= x.now }
 		memos = slices.DeleteFunc(memos, isOver)
 	}

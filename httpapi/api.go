@@ -33,21 +33,21 @@ type Config struct {
 	Internal      onced.Keeper // for the internal records of gateways, without the tenants' limits; nil = Keeper
 	Cluster       Cluster
 	Authenticator Authenticator
-	Admin         Admin                  // nil = no endpoints to change or back up the cluster
-	Markers       redistable.Markers     // nil = no endpoints for them
-	Searcher      admin.Searcher         // nil = no endpoint for it
-	History       admin.History          // nil = no endpoints for it
-	Lookups       onced.Lookups          // nil = no endpoints for them
-	Guards        onced.Guards           // nil = no endpoint for it
-	Remembered    admin.RememberedGuards // nil = no endpoints for them
-	Eraser        onced.Eraser           // nil = no endpoints for it
-	Transfer      admin.Transfer         // nil = no endpoints for imports and exports
-	Routes        routelist.RouteTable   // nil = no endpoints for routes and gaps
-	Reporter      reports.Reporter       // nil = no endpoint for reports
-	Tokens        admin.APITokens        // nil = no endpoints for them
-	Metrics       *metrics.Metrics       // nil = none
-	Tracer        tracehook.Tracer       // nil = none
-	Logger        *slog.Logger           // nil = none
+	Admin         Admin                // nil = no endpoints to change or back up the cluster
+	Markers       redistable.Markers   // nil = no endpoints for them
+	Searcher      admin.Searcher       // nil = no endpoint for it
+	History       admin.History        // nil = no endpoints for it
+	Lookups       onced.Lookups        // nil = no endpoints for them
+	Guards        onced.Guards         // nil = no endpoint for it
+	Remembered    admin.Memory         // nil = no endpoints for them
+	Eraser        onced.Eraser         // nil = no endpoints for it
+	Transfer      admin.Transfer       // nil = no endpoints for imports and exports
+	Routes        routelist.RouteTable // nil = no endpoints for routes and gaps
+	Reporter      reports.Reporter     // nil = no endpoint for reports
+	Tokens        admin.APITokens      // nil = no endpoints for them
+	Metrics       *metrics.Metrics     // nil = none
+	Tracer        tracehook.Tracer     // nil = none
+	Logger        *slog.Logger         // nil = none
 
 	// MaxRequestBytes limits the body of a call that does not store a response.
 	MaxRequestBytes int64

@@ -132,8 +132,9 @@ func config(k onced.Keeper) Config {
 	guards, _ := k.(onced.Guards)
 	eraser, _ := k.(onced.Eraser)
 	apiTokens, _ := k.(admin.APITokens)
+	memory, _ := k.(admin.Memory)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Remembered: memory, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
 }
 
 var (
@@ -207,6 +208,10 @@ func TestCalls(t *testing.T) {
 			`{"decisions":[` + decisionBody + `],"next_cursor":"7"}`},
 		{"search", &scripted{}, "GET", "/v1/search?id=%C3%A9+1&limit=5&cursor=8", "", other, admin.SearchRequest{ID: "é 1", Tenant: "acme", Limit: 5, Cursor: "8"}, 200,
 			`{"records":[],"next_cursor":"","hashed_scope":"form:a form:b"}`},
+		{"remembered operations of a guard", &scripted{}, "GET", "/v1/remembered?label_value=A-1&guard=POST+/ship", "", other,
+			admin.MemoryQuery{Tenant: "acme", Value: "A-1", Guard: "POST /ship"}, 200,
+			`{"operations":[{"completed_on":"2024-10-04","guard_digest":"ab","blocks":true}]}`},
+		{"remembered operations of a key", &scripted{}, "GET", "/v1/remembered?key=k&all_tenants=true", "", other, admin.MemoryQuery{AllTenants: true, Key: "k"}, 200, ""},
 		{"decisions about another ID", &scripted{}, "GET", "/v1/decisions?id=other", "", other, admin.ListDecisionsRequest{Tenant: "acme", Limit: 100}, 200,
 			`{"decisions":[],"next_cursor":"7"}`},
 		{"decisions of all tenants", &scripted{}, "GET", "/v1/decisions?all_tenants=true", "", other, admin.ListDecisionsRequest{AllTenants: true, Limit: 100}, 200, ""},

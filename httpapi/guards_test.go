@@ -9,10 +9,19 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/admin"
 )
 
 func (s *scripted) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
 	return s.record, s.ask(ctx, r)
+}
+
+func (s *scripted) FindRemembered(ctx context.Context, q admin.MemoryQuery) ([]admin.RememberedOperation, error) {
+	return []admin.RememberedOperation{{CompletedOn: 20_000, GuardDigest: "ab", Blocks: true}}, s.ask(ctx, q)
+}
+
+func (s *scripted) AllowRemembered(ctx context.Context, q admin.MemoryQuery, _, _ string) ([]admin.RememberedOperation, error) {
+	return s.FindRemembered(ctx, q)
 }
 
 // guardRequest is like request, for three keys of one order.

@@ -281,6 +281,7 @@ paths:
       description: |
         The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or
         was declined. It is audited, and the cluster stores the change as a decision.
+        A key that is only remembered (§3.21) is forgotten instead, and the result has the state `absent`.
       requestBody:
         required: true
         content:
@@ -319,7 +320,7 @@ paths:
     delete:
       operationId: forget
       tags: [operator]
-      summary: Delete a key's record, so that the next request with this key runs.
+      summary: Delete a key's record and what is remembered of the key, so that the next request with it runs.
       description: The call is audited, and the cluster stores the change as a decision.
       parameters:
         - {name: force, in: query, description: Also deletes a record that is `in_progress` or `unknown`., schema: {type: boolean, default: false}, example: true}
@@ -416,6 +417,46 @@ paths:
         '200':
           description: A page of decisions.
           content: {application/json: {schema: {$ref: '#/components/schemas/Decisions'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/remembered:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    get:
+      operationId: remembered
+      tags: [reader]
+      summary: Find operations that the cluster remembers after their records have ended (§3.21).
+      description: The call requires either `key` or `label_value`. It fails with `invalid_request` if more than 1,000 operations match.
+      parameters:
+        - {name: key, in: query, description: 'The operations with this key, in any scope.', schema: {type: string, minLength: 1}}
+        - {name: label_value, in: query, description: The operations whose `once_per` had this value., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
+        - {name: guard, in: query, description: The name of that `once_per`. The default is any., schema: {type: string}, example: POST /ship}
+        - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
+      responses:
+        '200':
+          description: The operations.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Remembered'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    delete:
+      operationId: remembered_allow
+      tags: [operator]
+      summary: Forget the remembered operations that block a value of `once_per`, so that another key can run.
+      description: |
+        The call fails with `invalid_request` if the parameters match several guards or tenants. It is audited, and the cluster
+        stores the change as a decision.
+      parameters:
+        - {name: label_value, in: query, required: true, description: The value., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
+        - {name: guard, in: query, description: The name of the `once_per`. The default is any., schema: {type: string}, example: POST /ship}
+        - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
+        - {name: reason, in: query, required: true, description: 'Why, for the audit log.', schema: {type: string, minLength: 1, maxLength: 1024}, example: lost parcel}
+      responses:
+        '200':
+          description: The operations that were forgotten.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Remembered'}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -609,6 +650,7 @@ paths:
       summary: List the records and values of all tenants in the form that an import accepts.
       description: |
         The pages have all records and then all values, ordered by tenant, scope, and key. Each page is a linearizable read.
+        Items in the scope `onced:remembered` have the hashes of up to 1,000 remembered keys (§3.21) of any tenants. Most come last. Import them unchanged.
         A running operation is exported as `unknown`. The call is audited with its number of items.
       parameters:
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
@@ -1365,7 +1407,7 @@ components:
         owner: {type: string, description: 'A nonce of up to 64 bytes, new for every attempt (§3.7). By default, the node generates one.'}
         lease: {$ref: '#/components/schemas/Duration', description: 'How long the reservation is valid without a renewal, from 100 milliseconds to 24 hours. The default is `30s`.'}
         retention: {$ref: '#/components/schemas/Duration', description: 'How long the record is kept after its completion, from 1 second to 400 days. The default is `24h`.'}
-        tombstone: {$ref: '#/components/schemas/Duration', description: 'How long the key is refused after the retention, up to 400 days. The default is `0s`.'}
+        tombstone: {$ref: '#/components/schemas/Duration', description: 'How long the key is refused after the retention, up to 400 days. With the default, `0s`, the request is remembered instead (§3.21).'}
         on_lapse: {type: string, enum: [hold, retry], description: 'What happens when the lease expires (§2.1). With `hold`, the record becomes unknown. With `retry`, the next reserve takes over. The default is `hold`.'}
         wait: {$ref: '#/components/schemas/Duration', description: 'How long a duplicate waits for the running operation, or a new key for its guard, up to 60 seconds. After waiting, the reserve is treated as if it had just arrived. The default is `0s`.'}
         takeover: {$ref: '#/components/schemas/Token', description: The token of an `unknown` record whose operation never happened. The reserve then starts the next attempt.}
@@ -1818,7 +1860,7 @@ components:
         completed_at: {$ref: '#/components/schemas/Time', description: The default is `created_at`.}
         expires_at: {$ref: '#/components/schemas/Time', description: 'When the retention ends. It needs a time zone, and can be `infinity`. Ignored for an `unknown` record.'}
         retention: {$ref: '#/components/schemas/Duration', description: 'Applies without `expires_at`. It counts from the import or, for an `unknown` record, from its later completion. The default is 24 hours for a record, and forever for a value.'}
-        tombstone: {$ref: '#/components/schemas/Duration', description: How long the key is refused after the retention. The default is none.}
+        tombstone: {$ref: '#/components/schemas/Duration', description: 'How long the key is refused after the retention. Without it, the request is remembered instead (§3.21).'}
         unknown_reason: {type: string, description: As in a record.}
         checkpoint: {$ref: '#/components/schemas/Checkpoint', description: The checkpoint of an `unknown` record.}
         response: {$ref: '#/components/schemas/Response', description: Required for a completed record.}
@@ -1860,6 +1902,10 @@ components:
       properties:
         replays: {$ref: '#/components/schemas/Replays'}
         attempts: {$ref: '#/components/schemas/Attempts', description: The attempts that may have run (§3.15).}
+        remembered:
+          type: array
+          description: The days in UTC on which requests with this key were completed that are now only remembered (§3.21).
+          items: {type: string, format: date}
         step: {$ref: '#/components/schemas/Step', description: Present if the key is that of a step.}
         steps:
           description: The steps of the operation.
@@ -1875,6 +1921,20 @@ components:
           type: array
           description: The last 100 decisions about the key, newest first. Only for the roles `operator` and `support`.
           items: {$ref: '#/components/schemas/Decision'}
+    Remembered:
+      type: object
+      required: [operations]
+      properties:
+        operations:
+          description: The oldest first.
+          type: array
+          items:
+            type: object
+            required: [completed_on, blocks]
+            properties:
+              completed_on: {type: string, format: date, description: The day in UTC.}
+              guard_digest: {type: string, description: 'Equal for operations with the same tenant, guard, and value. Absent in a search by key.'}
+              blocks: {type: boolean, description: False if an operator had allowed or forgotten the operation before the call.}
     Replays:
       description: |
         How often callers received the stored response. The nodes count this in memory. They lose the counts when they
@@ -2036,6 +2096,16 @@ components:
         applied_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
         last_snapshot_index: {type: integer, format: int64, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
         feature_level: {type: integer, format: int64, description: The feature level of the cluster. It rises when the members support a higher one. A release that does not support it cannot run in the cluster.}
+        remembered:
+          type: object
+          description: What the cluster remembers after the end of records (§3.21). Absent below feature level 13.
+          required: [since, days, keys, limit]
+          properties:
+            since: {type: string, format: date, description: The oldest day whose requests it remembers.}
+            days: {type: integer, format: int32, description: The days from then until today.}
+            keys: {type: integer, format: int64, minimum: 0, description: The remembered keys and values of `once_per`.}
+            limit: {type: integer, format: int64, minimum: 0, description: 'The number beyond which the oldest days are forgotten, or 0 until the leader has set it.'}
+            shortened: {type: boolean, description: The limit has made the cluster forget days that it would otherwise still remember.}
         encryption: {$ref: '#/components/schemas/Encryption', description: The encryption keys. Missing if no member has one.}
         health: {type: string, x-extensible-enum: [healthy, degraded, no_majority], description: '`healthy`, `degraded` if there are `problems`, or `no_majority` if protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}
@@ -2257,6 +2327,7 @@ components:
         max_feature_level: {type: integer, format: int64, description: The highest feature level that the member supports.}
         disk_free_bytes: {type: integer, format: int64, minimum: 0}
         disk_min_bytes: {type: integer, format: int64, minimum: 0, description: The free disk space below which the member is not ready.}
+        remembered_limit: {type: integer, format: int64, minimum: 0, description: How many remembered keys the member has room for.}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Missing if there are none.}
         trust:
           type: object

@@ -4,27 +4,30 @@ import (
 	"log/slog"
 	"net/http"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
 
-// addRemembered adds the endpoints for the operations that a guard remembers after their records have ended.
+// addRemembered adds the endpoints for the operations that the cluster remembers after their records have ended.
 func addRemembered(routes map[string]methods) {
 	query := []string{"label_value", "guard", "all_tenants"}
 	routes["/v1/remembered"] = methods{
-		"GET":    {name: "remembered", right: tokens.MayReadKeys, params: query, serve: (*call).findRemembered},
+		"GET":    {name: "remembered", right: tokens.MayReadKeys, params: append(query, "key"), serve: (*call).findRemembered},
 		"DELETE": {name: "remembered_allow", right: tokens.MaySettleKeys, params: append(query, "reason"), serve: (*call).allowRemembered},
 	}
 }
 
-func (c *call) guardQuery() (admin.GuardQuery, error) {
-	tenant, _, err := c.listedTenant()
-	return admin.GuardQuery{Tenant: tenant, Guard: c.params["guard"], Value: c.params["label_value"]}, err
+func (c *call) memoryQuery() (admin.MemoryQuery, error) {
+	q := admin.MemoryQuery{Key: onced.Key(c.params["key"]), Value: c.params["label_value"], Guard: c.params["guard"]}
+	var err error
+	q.Tenant, q.AllTenants, err = c.listedTenant()
+	return q, err
 }
 
 func (c *call) findRemembered() error {
-	q, err := c.guardQuery()
+	q, err := c.memoryQuery()
 	if err != nil {
 		return err
 	}
@@ -39,7 +42,7 @@ func (c *call) findRemembered() error {
 }
 
 func (c *call) allowRemembered() error {
-	q, err := c.guardQuery()
+	q, err := c.memoryQuery()
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/doctor"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type statusCommand struct {
@@ -250,6 +251,7 @@ func (r *statusReport) print(w io.Writer) error {
 	}
 	err := t.Flush()
 	r.printTrust(w)
+	r.printMemory(w)
 	r.printBackup(w)
 	r.printEncryption(w)
 	r.printUnknownKeys(w)
@@ -273,6 +275,19 @@ func formatSize(bytes uint64) string {
 		return "-"
 	}
 	return humanize.IBytes(bytes)
+}
+
+// printMemory prints how far back the cluster refuses late retries.
+func (r *statusReport) printMemory(w io.Writer) {
+	m := r.Remembered
+	if m == nil {
+		return
+	}
+	fmt.Fprintf(w, "\nremembers requests back to %s (%s)", m.Since, english.Plural(m.Days, "day", ""))
+	if m.Limit != 0 {
+		fmt.Fprintf(w, ": %s keys past their retention, with room for %s", terminal.Thousands(int(m.Keys)), terminal.Thousands(int(m.Limit)))
+	}
+	fmt.Fprintln(w)
 }
 
 // printBackup prints the age of the newest backup if backups are scheduled.

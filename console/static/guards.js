@@ -48,11 +48,24 @@ export function guardsOf({pays, order_status, once_per, one_at_a_time}) {
 export function followsOrder({pays, imported, erased_at, steps}) { return Boolean(pays) && !imported && !erased_at && !steps; }
 
 /**
+ * rememberedUntil returns the last day on which a completed record is remembered, if its periods allow that (spec §3.21).
+ * @param {Operation} record
+ */
+function rememberedUntil({completed_at = '', expires_at = '', tombstone_until}) {
+  const day = 86_400_000, month = 30 * day;
+  const completed = Date.parse(completed_at), retention = Date.parse(expires_at) - completed;
+  const isRemembered = !tombstone_until && retention >= day && retention < month;
+  return isRemembered && new Date(completed + month).toISOString().slice(0, 10);
+}
+
+/**
  * blockEnd returns when a record that blocks new keys stops doing so.
  * @param {Operation} record
  */
 export function blockEnd(record) {
   const {pays} = record;
+  const until = !pays && rememberedUntil(record);
+  if (until) return `after ${until}, unless the cluster has no room to remember it that long`;
   if (hasEnded(record)) {
     return ['at ', time(record.tombstone_until ?? record.expires_at),
       pays?.proof && !record.once_per && ', or when the lookup says failed', pays && '. After that, the lookup alone decides'];

@@ -13,7 +13,7 @@ import {decisionTitle, freesKey, isStep} from './records.js';
  * @typedef {ID & {state: string, attempt?: number, on_lapse?: string, imported?: boolean, lookup?: object, steps?: string[],
  *   unfinished?: boolean, operation?: Progress, unknown_reason?: string, lease_expires_at?: string, order_status?: string}} KeyRecord
  * @typedef {{name: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
- * @typedef {{attempts: Attempt[], steps: Step[], step?: object, decisions?: Decision[]}} History Only operators get the decisions.
+ * @typedef {{attempts: Attempt[], steps: Step[], step?: object, remembered?: string[], decisions?: Decision[]}} History Only operators get the decisions.
  * @typedef {{kind: string, at?: string, title: string, detail?: string}} Event
  */
 

@@ -163,6 +163,13 @@ function explainState(record, history) {
         retry: `receives 409 key_expired. The ${it} does not run again.`,
       };
   }
+  if (history.remembered) {
+    return {
+      headline: `A request with this key was completed on ${history.remembered.join(', ')}`,
+      details: ['Its record has ended, and the cluster remembers only a hash of it. A different request can use the key.'],
+      retry: 'receives 409 key_expired. The operation does not run again.',
+    };
+  }
   const [decision] = history.decisions ?? [], attempt = history.attempts.at(-1), retry = `runs the ${it}${unlessDone}.`;
   if (decision && freesKey(decision.action) && !(attempt?.settled_at > decision.at)) {
     return {headline: decisionTitle(decision), details: [`Reason: ${decision.reason || 'none given'}`], retry};
@@ -205,7 +212,7 @@ function timeline(record, history) {
   const replayed = replays.last_at > record.erased_at ? 'A retry was told that the operation is done' : `A retry received the stored ${isStep(record) ? 'result' : 'response'}`;
   add('good', replays.last_at, replayed, replays.count > 1 && `The last of ${number(replays.count)} replays`);
   if (state === 'completed') add('next', expires_at, 'The record expires');
-  if (events.length === 0) return element('li', {}, 'Nothing is recorded about this key.');
+  if (events.length === 0) return element('li', {}, history.remembered ? 'Only the day is remembered.' : 'Nothing is recorded about this key.');
   return events.sort((a, b) => Date.parse(a.at) - Date.parse(b.at)).map(({kind, at, title, detail}) =>
     element('li', {class: kind}, time(at), element('div', {}, element('strong', {}, title), detail && element('p', {}, detail))));
 }

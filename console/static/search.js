@@ -28,6 +28,8 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
   if (exact && matches.length === 1) return location.replace(keyLink(matches[0]));
   const hashed = !exact && hashedScope && element('p', {}, 'If this is only one part of a key, enter all parts with a space between them. The scope ',
     element('code', {}, hashedScope), ' has keys that are stored as digests, which one part cannot find.');
+  const remembered = indexed && !exact && await rememberedAnswer(name, where);
+  if (remembered) return element('div', {}, remembered, matches.length > 0 && matchList(matches), limits());
   if (matches.length === 0) {
     return element('section', {class: 'answer'}, element('p', {class: 'eyebrow'}, element('code', {}, name || digest)),
       element('h1', {}, hashed ? 'A record may exist' : digest ? 'No record has this digest' : 'There is no record of this key'),
@@ -36,6 +38,22 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
   }
   return element('section', {}, element('h1', {}, exact ? `${matches.length} records have the key ${name}` : `Keys that begin with ${name}`), hashed,
     matchList(matches), matches.length >= maxMatches && mayBeMore());
+}
+
+// rememberedAnswer describes the operations with a key or a guard's value whose records have ended. It returns false if there are none.
+async function rememberedAnswer(name, {tenant}) {
+  const daysOf = async query => {
+    const {operations} = await get('remembered', {...query, all_tenants: !tenant || undefined}, tenant).catch(() => ({operations: []}));
+    return [...new Set(operations.filter(({blocks}) => blocks).map(({completed_on}) => completed_on))].join(', ');
+  };
+  const [asKey, asValue] = await Promise.all([daysOf({key: name}), daysOf({label_value: name})]);
+  if (!asKey && !asValue) return false;
+  return element('section', {class: 'answer expired'}, element('p', {class: 'eyebrow'}, element('code', {}, name)),
+    element('h1', {}, asKey ? `A request with this key was completed on ${asKey}` : `An operation for this value was completed on ${asValue}`),
+    element('p', {}, 'Its record has ended, and the cluster remembers only a hash of it, without a readable account or response.'),
+    asKey && element('p', {}, element('strong', {}, 'A retry now '), 'receives 409 key_expired, if it is the same request from the same account.'),
+    asValue && element('p', {}, element('strong', {}, 'A new key '), 'receives 409 guard_already_done from the same guard. To allow one, use ',
+      element('code', {}, 'onced keys allow --label'), '.'));
 }
 
 // findKeys returns the records that have a key, an ID, or a digest. If there are none, it returns the keys that begin with the name.

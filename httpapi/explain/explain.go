@@ -144,7 +144,7 @@ var explanations = map[onced.Code]explanation{
 	},
 	onced.CodeKeyExpired: {
 		"The key was used before, and its response is no longer stored. This request started nothing.",
-		"No. The operation is done.",
+		"No. The first request with this key was processed. Find its result in the application.",
 		"None. Use a new key only for a new operation.",
 	},
 	onced.CodeStaleToken: {

@@ -226,7 +226,7 @@ func (s *ClusterStatus) addHints(now time.Time) {
 		s.Hints = append(s.Hints, "add a lookup to the route, so that the gateway settles its unknown keys; "+
 			"if the route has one, the gateway's log says why it fails: see docs/lookups.md")
 	}
-	s.Hints = slices.Concat(s.Hints, s.explainWarnings(), s.explainStops())
+	s.Hints = slices.Concat(s.Hints, s.explainWarnings(), s.explainStops(), s.explainMemory())
 	var versions []string
 	for _, m := range s.Members {
 		if m.Version != "" && !slices.Contains(versions, m.Version) {

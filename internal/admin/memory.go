@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/hex"
+	"fmt"
 	"net/http"
 
 	"github.com/onced/onced"
@@ -22,27 +23,51 @@ type MemoryStatus struct {
 	Shortened bool `json:"shortened,omitzero"`
 }
 
-// RememberedGuards finds the remembered operations of a label's value. Every error is a *[onced.Problem].
-type RememberedGuards interface {
-	// FindRemembered returns the operations that had the value in their once_per.
-	FindRemembered(ctx context.Context, q GuardQuery) ([]RememberedOperation, error)
-
-	// AllowRemembered forgets those that block, and returns them. It refuses if the query finds several guards.
-	AllowRemembered(ctx context.Context, q GuardQuery, who, reason string) ([]RememberedOperation, error)
+// explainMemory returns a hint if the cluster remembers fewer days than it should.
+func (s *ClusterStatus) explainMemory() []string {
+	if s.Remembered == nil || !s.Remembered.Shortened {
+		return nil
+	}
+	return []string{fmt.Sprintf("the cluster has had no room to remember requests from before %s, so their retries would run again: "+
+		"give the nodes a larger disk or cache_size, or move the backups to another disk; see docs/performance.md#remembered-keys", s.Remembered.Since)}
 }
 
-// GuardQuery selects remembered operations.
-type GuardQuery struct {
-	Tenant string // "" = all tenants
-	Guard  string // its name; "" = any
-	Value  string // of the guard's label
+// Memory finds the operations that a cluster remembers after their records have ended. Every error is a *[onced.Problem].
+type Memory interface {
+	// FindRemembered returns the operations of a query, the oldest first.
+	FindRemembered(ctx context.Context, q MemoryQuery) ([]RememberedOperation, error)
+
+	// AllowRemembered forgets those of a value that block, and returns them as they were. It refuses if the query finds several guards.
+	AllowRemembered(ctx context.Context, q MemoryQuery, who, reason string) ([]RememberedOperation, error)
+}
+
+// MemoryQuery selects remembered operations, either by Key or by Value.
+type MemoryQuery struct {
+	Tenant     string
+	AllTenants bool      // Tenant must be ""
+	Key        onced.Key // in any scope
+	Value      string    // of the label of a once_per
+	Guard      string    // the name of that once_per; "" = any
+}
+
+// Validate returns a problem if the query is invalid.
+func (q MemoryQuery) Validate() error {
+	switch {
+	case q.AllTenants != (q.Tenant == ""):
+		return onced.Problemf(onced.CodeInvalidRequest, "expected either a tenant or all tenants")
+	case q.Key == "":
+		return onced.CheckLabelValue("", q.Value)
+	case q.Value != "" || q.Guard != "":
+		return onced.Problemf(onced.CodeInvalidRequest, "expected either a key, or a label's value and optionally a guard")
+	}
+	return nil
 }
 
 // RememberedOperation is an operation of which the cluster has only hashes.
 type RememberedOperation struct {
 	CompletedOn stored.Day `json:"completed_on"`
-	GuardDigest string     `json:"guard_digest"` // is equal for operations of the same tenant, guard, and value
-	Blocks      bool       `json:"blocks"`       // false after an operator has allowed or deleted it
+	GuardDigest string     `json:"guard_digest,omitzero"` // is equal for the same tenant, guard, and value; "" in a search by key
+	Blocks      bool       `json:"blocks"`                // false after an operator has allowed or forgotten it
 }
 
 // CountGuards returns how many different guards the operations have.

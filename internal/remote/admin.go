@@ -148,25 +148,31 @@ func (c *Client) Report(ctx context.Context, r reports.Report) error {
 	return err
 }
 
-var _ admin.RememberedGuards = (*Client)(nil)
+var _ admin.Memory = (*Client)(nil)
 
-// FindRemembered implements admin.RememberedGuards.
-func (c *Client) FindRemembered(ctx context.Context, q admin.GuardQuery) ([]admin.RememberedOperation, error) {
-	return doAndDecode(ctx, c, rememberedRequest(http.MethodGet, q, url.Values{}), wire.DecodeRemembered)
+// FindRemembered implements admin.Memory.
+func (c *Client) FindRemembered(ctx context.Context, q admin.MemoryQuery) ([]admin.RememberedOperation, error) {
+	return c.callRemembered(ctx, http.MethodGet, q, "")
 }
 
-// AllowRemembered implements admin.RememberedGuards. It does not send who, because the API token says that.
-func (c *Client) AllowRemembered(ctx context.Context, q admin.GuardQuery, _, reason string) ([]admin.RememberedOperation, error) {
-	return doAndDecode(ctx, c, rememberedRequest(http.MethodDelete, q, url.Values{"reason": {reason}}), wire.DecodeRemembered)
+// AllowRemembered implements admin.Memory. It does not send who, because the API token says that.
+func (c *Client) AllowRemembered(ctx context.Context, q admin.MemoryQuery, _, reason string) ([]admin.RememberedOperation, error) {
+	return c.callRemembered(ctx, http.MethodDelete, q, reason)
 }
 
-func rememberedRequest(method string, q admin.GuardQuery, query url.Values) *request {
-	query.Set("label_value", q.Value)
-	if q.Guard != "" {
-		query.Set("guard", q.Guard)
+func (c *Client) callRemembered(ctx context.Context, method string, q admin.MemoryQuery, reason string) ([]admin.RememberedOperation, error) {
+	tenant, err := c.tenantOf(q.Tenant)
+	if err != nil {
+		return nil, err
 	}
-	if q.Tenant == "" {
-		query.Set("all_tenants", "true")
+	if q.AllTenants {
+		tenant = ""
 	}
-	return &request{method: method, path: "/v1/remembered?" + query.Encode(), tenant: q.Tenant}
+	query := pageQuery(q.AllTenants, 0, "")
+	for name, value := range map[string]string{"key": string(q.Key), "label_value": q.Value, "guard": q.Guard, "reason": reason} {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	return doAndDecode(ctx, c, &request{method: method, path: "/v1/remembered?" + query.Encode(), tenant: tenant}, wire.DecodeRemembered)
 }

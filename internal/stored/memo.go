@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,16 @@ const dayMs = 24 * 60 * 60 * 1000
 
 // RememberedDays is for how many days after the day of its completion a request is remembered.
 const RememberedDays = 30
+
+// HasOwnPeriod reports whether a caller has chosen when its keys end, which replaces the memory.
+func HasOwnPeriod(retention, tombstone time.Duration) bool {
+	return tombstone != 0 || retention < 24*time.Hour
+}
+
+// IsRemembered reports whether the periods of a record let the cluster remember it. After a longer retention, it is too old.
+func IsRemembered(retention, tombstone time.Duration) bool {
+	return !HasOwnPeriod(retention, tombstone) && retention < RememberedDays*24*time.Hour
+}
 
 // DayOf returns the day of an instant.
 func DayOf(at onced.Instant) Day { return Day(at / dayMs) }
@@ -42,12 +53,14 @@ func (d *Day) UnmarshalText(text []byte) error {
 // Memo is what remains of a key, or of its once_per. A day has one memo for each name. The parts are hashes with these lengths:
 //
 //	          Name                             Value
-//	a key     k tenant(2) id(8)                fingerprint(0, 2, or 4) tag(0 or 4)
+//	a key     k key(6) tenant(3) id(3)         fingerprint(0, 2, or 4) tag(0 or 4)
 //	a guard   g label(6) tenant(6) guard(4)    the name of its key, without the k
 //
+// A name begins with what an operator knows, so that a search needs neither the tenant nor the scope.
 // A guard's memo counts only while its day has the memo of that key, so deleting a key's memo also opens its guard.
-// Among a billion memos, a request matches a wrong one with a probability below 1 in 10^19. Only the guards of one value
-// and tenant, and the requests of one key, are closer: 1 in 4 billion.
+//
+// Among a billion memos, a new key matches a wrong one with a probability below 1 in 10^19. Two requests with the same key
+// and scope, or two guards of one value and tenant, are mistaken for each other once in 4 billion times.
 type Memo struct {
 	Day         Day // of the completion
 	Name, Value string
@@ -57,13 +70,15 @@ const (
 	keyMemo   = "k"
 	guardMemo = "g"
 
-	tenantHashBytes  = 2
-	keyNameBytes     = len(keyMemo) + tenantHashBytes + 8
-	requestHashBytes = 4 // of a fingerprint, and of a tag
+	keyTextEnd   = len(keyMemo) + 6
+	keyTenantEnd = keyTextEnd + 3
+	keyNameBytes = keyTenantEnd + 3
 
 	guardLabelEnd  = len(guardMemo) + 6
 	guardTenantEnd = guardLabelEnd + 6
 	guardNameBytes = guardTenantEnd + 4
+
+	requestHashBytes = 4 // of a fingerprint, and of a tag
 )
 
 // hashParts returns the first bytes of a digest of texts, of which only the last can contain a line break.
@@ -78,9 +93,19 @@ func hashParts(bytes int, parts ...string) string {
 
 // KeyName returns the name of a key's memo.
 func KeyName(id onced.ID) string {
-	const idHashBytes = keyNameBytes - len(keyMemo) - tenantHashBytes
-	return keyMemo + hashParts(tenantHashBytes, id.Tenant) + hashParts(idHashBytes, id.Tenant, id.Scope, string(id.Key))
+	return KeyPrefix(id.Key, id.Tenant) + hashParts(keyNameBytes-keyTenantEnd, id.Tenant, id.Scope, string(id.Key))
 }
+
+// KeyPrefix returns how the names of a key begin in all scopes. If tenant is "", the prefix covers all tenants.
+func KeyPrefix(key onced.Key, tenant string) string {
+	prefix := keyMemo + hashParts(keyTextEnd-len(keyMemo), string(key))
+	if tenant == "" {
+		return prefix
+	}
+	return prefix + tenantHash(tenant)
+}
+
+func tenantHash(tenant string) string { return hashParts(keyTenantEnd-keyTextEnd, tenant) }
 
 // RequestHash returns the value of a key's memo. The fingerprint can be an ErasedFingerprint. The value "" stands for any request.
 func RequestHash(id onced.ID, fingerprint, owner string) string {
@@ -147,9 +172,10 @@ func (m Memo) KeyName() string {
 	return m.Name
 }
 
-// MayBelongTo reports whether m can be a memo of the tenant. That is also true for 1 in 65,536 others.
-func (m Memo) MayBelongTo(tenant string) bool {
-	return strings.HasPrefix(m.KeyName(), keyMemo+hashParts(tenantHashBytes, tenant))
+// OnlyTenant removes the valid memos of other tenants from a slice. It keeps those of 1 in 16 million others.
+func OnlyTenant(memos []Memo, tenant string) []Memo {
+	hash := tenantHash(tenant)
+	return slices.DeleteFunc(memos, func(m Memo) bool { return m.KeyName()[keyTextEnd:keyTenantEnd] != hash })
 }
 
 // IsValid reports whether the name and the value of m have one of the forms of a Memo.

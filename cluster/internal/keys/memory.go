@@ -15,7 +15,7 @@ import (
 
 // This file shows operators what the cluster remembers after the end of records (spec §3.21).
 
-var _ admin.RememberedGuards = (*Calls)(nil)
+var _ admin.Memory = (*Calls)(nil)
 
 // rememberedDays returns the days on which a key is remembered, the oldest first.
 func (k *Calls) rememberedDays(id onced.ID) (days []stored.Day, _ error) {
@@ -52,15 +52,15 @@ func (k *Calls) tokenToChange(ctx context.Context, id onced.ID) (onced.Token, er
 	return 0, nil
 }
 
-// FindRemembered implements admin.RememberedGuards.
-func (k *Calls) FindRemembered(ctx context.Context, q admin.GuardQuery) ([]admin.RememberedOperation, error) {
+// FindRemembered implements admin.Memory.
+func (k *Calls) FindRemembered(ctx context.Context, q admin.MemoryQuery) ([]admin.RememberedOperation, error) {
 	operations, _, err := k.findRemembered(ctx, q)
 	return operations, err
 }
 
 // findRemembered also returns the memos of the keys that block.
-func (k *Calls) findRemembered(ctx context.Context, q admin.GuardQuery) (_ []admin.RememberedOperation, blocking []stored.Memo, _ error) {
-	if err := onced.CheckLabelValue("", q.Value); err != nil {
+func (k *Calls) findRemembered(ctx context.Context, q admin.MemoryQuery) (_ []admin.RememberedOperation, blocking []stored.Memo, _ error) {
+	if err := q.Validate(); err != nil {
 		return nil, nil, err
 	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
@@ -68,33 +68,37 @@ func (k *Calls) findRemembered(ctx context.Context, q admin.GuardQuery) (_ []adm
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
 		return nil, nil, Unavailable(fmt.Errorf("reading: %w", err))
 	}
-	prefix, selects := fsm.GuardSearch(q)
-	guards, err := k.table.FindMemos(prefix, onced.MaxListLimit+1)
+	prefix, selects := fsm.MemoSearch(q)
+	memos, err := k.table.FindMemos(prefix, onced.MaxListLimit+1)
 	if err != nil {
 		return nil, nil, Unavailable(err)
 	}
-	if len(guards) > onced.MaxListLimit {
-		return nil, nil, onced.Problemf(onced.CodeInvalidRequest, "more than %d remembered operations have this value; name a tenant", onced.MaxListLimit)
+	if len(memos) > onced.MaxListLimit {
+		return nil, nil, onced.Problemf(onced.CodeInvalidRequest, "more than %d remembered operations match; name a tenant", onced.MaxListLimit)
 	}
 	operations := []admin.RememberedOperation{}
-	for _, guard := range guards {
-		if !selects(guard) {
+	for _, m := range memos {
+		if !selects(m) {
 			continue
 		}
-		key, blocks, err := k.table.Memo(guard.Day, guard.KeyName())
+		key, blocks, err := k.table.Memo(m.Day, m.KeyName())
 		if err != nil {
 			return nil, nil, Unavailable(err)
 		}
 		if blocks {
 			blocking = append(blocking, key)
 		}
-		operations = append(operations, admin.RememberedOperation{CompletedOn: guard.Day, GuardDigest: hex.EncodeToString([]byte(guard.Name)), Blocks: blocks})
+		o := admin.RememberedOperation{CompletedOn: m.Day, Blocks: blocks}
+		if m.IsGuard() {
+			o.GuardDigest = hex.EncodeToString([]byte(m.Name))
+		}
+		operations = append(operations, o)
 	}
 	return operations, blocking, nil
 }
 
-// AllowRemembered implements admin.RememberedGuards.
-func (k *Calls) AllowRemembered(ctx context.Context, q admin.GuardQuery, who, reason string) ([]admin.RememberedOperation, error) {
+// AllowRemembered implements admin.Memory.
+func (k *Calls) AllowRemembered(ctx context.Context, q admin.MemoryQuery, who, reason string) ([]admin.RememberedOperation, error) {
 	if err := (onced.AllowRequest{ID: admin.MemoID(stored.Memo{}), Who: who, Reason: reason}).Validate(); err != nil {
 		return nil, err
 	}
@@ -113,9 +117,6 @@ func (k *Calls) AllowRemembered(ctx context.Context, q admin.GuardQuery, who, re
 	result, err := k.submit(ctx, fsm.AllowMemosCommand(blocking, who, reason), propose.CallerOwner)
 	if err == nil {
 		_, err = fsm.RecordResult(onced.ID{}, result)
-	}
-	for i := range operations {
-		operations[i].Blocks = false
 	}
 	return operations, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -27,7 +28,7 @@ type keysAllow struct {
 // Help returns the details for --help.
 func (*keysAllow) Help() string {
 	return "The guard then ignores these completed keys, so one more operation can succeed, such as a second payment for an order. " +
-		"Their retries still receive the stored responses. This cannot be undone."
+		"Their retries still receive the stored responses, but the cluster does not remember them after that. This cannot be undone."
 }
 
 // Run makes a guard ignore one record, or all that block a value.
@@ -56,7 +57,17 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 		if err != nil {
 			return err
 		}
-		g, err := c.chooseGuard(a, records, name, value)
+		guards := c.fittingGuards(records, name, value)
+		q := readable(k, c.Tenant)
+		q.Guard, q.Value = c.Guard, value
+		remembered, err := k.FindRemembered(ctx, q)
+		if err != nil {
+			fmt.Fprintf(a.Stderr, "warning: operations whose records have ended may block too, but the search for them failed: %s\n", cli.ErrorLine(err))
+		}
+		if len(guards) == 0 && len(remembered) > 0 {
+			return c.allowOnlyRemembered(ctx, a, k, q, remembered)
+		}
+		g, err := c.chooseGuard(a, guards, records, name, value)
 		if err != nil {
 			return err
 		}
@@ -65,8 +76,33 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 			return fmt.Errorf("nothing was changed, because a key of this guard is %s; wait for it or settle it first: %s",
 				stateName(blockers[i]), keyCommand("get", blockers[i].ID, ""))
 		}
+		if len(remembered) == 0 {
+			return c.allow(ctx, a, k, g, blockers)
+		}
+		own, err := k.FindRemembered(ctx, g.remembered(k))
+		if err != nil {
+			return err
+		}
+		if len(own) < len(remembered) {
+			c.printChoices(a, guards)
+			return errRememberedGuards
+		}
+		if len(blockers) == 0 {
+			return c.allowOnlyRemembered(ctx, a, k, g.remembered(k), own)
+		}
+		if _, err := c.allowRemembered(ctx, a, k, g.remembered(k)); err != nil {
+			return err
+		}
 		return c.allow(ctx, a, k, g, blockers)
 	})
+}
+
+// messages returns where the command writes for people.
+func (c *keysAllow) messages(a *cli.App) io.Writer {
+	if c.JSON() {
+		return a.Stderr
+	}
+	return a.Stdout
 }
 
 func (c *keysAllow) allowKey(a *cli.App, parsed *kong.Context) error {
@@ -75,6 +111,9 @@ func (c *keysAllow) allowKey(a *cli.App, parsed *kong.Context) error {
 		return err
 	}
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
+		if c.IfToken == 0 && search.isOnlyRemembered(ctx, k) {
+			return c.allowRememberedKey(ctx, a, k, search.exact)
+		}
 		if err := search.refuseGuess(ctx, k, nil); err != nil {
 			return err
 		}
@@ -115,19 +154,20 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 	if err := list.printOperations(records, ""); err != nil {
 		return err
 	}
-	w := a.Stdout
+	w := c.messages(a)
 	switch {
 	case c.JSON():
 		if err := list.end(""); err != nil {
 			return err
 		}
-		w = a.Stderr
 	case len(records) == 0:
 		fmt.Fprintln(w, "Nothing was changed.")
 	default:
 		fmt.Fprintf(w, "\nThe guard %s now ignores %s.\n", cli.Printable(g.name), english.Plural(len(records), "key", ""))
 	}
-	switch left, err := blockersOf(ctx, k, g); {
+	left, err := blockersOf(ctx, k, g)
+	remembered, _ := k.FindRemembered(ctx, g.remembered(k)) // If the cluster cannot search, blockersOf fails too.
+	switch days := blockingDays(remembered); {
 	case err != nil:
 		fmt.Fprintf(a.Stderr, "warning: other keys may still block %s, but the search for them failed: %s\n", g.label, cli.ErrorLine(err))
 	case len(left) > 0:
@@ -135,19 +175,25 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 		for _, r := range left[:min(len(left), maxMatches)] {
 			fmt.Fprintln(w, keyCommand("get", r.ID, ""))
 		}
+	case len(days) > 0:
+		fmt.Fprintf(w, "A new key for %s is still refused because of an operation that was completed on %s. To allow that too, use --label.\n", g.label, dayList(days))
 	case !c.JSON():
 		fmt.Fprintf(w, "A new key for %s can run once%s.\n", g.label, ifPayable(g.members...))
 	}
 	return nil
 }
 
-// chooseGuard returns the only guard that the flags can mean. Guards that block nothing count too. Otherwise, repeating the command
-// for a payment would allow a refund.
-func (c *keysAllow) chooseGuard(a *cli.App, records []onced.Record, name, value string) (*guardUse, error) {
-	guards := slices.DeleteFunc(guardsOf(records, value), func(g *guardUse) bool {
+// fittingGuards returns the guards of the records that the flags can mean. Guards that block nothing count too. Otherwise, repeating
+// the command for a payment would allow a refund.
+func (c *keysAllow) fittingGuards(records []onced.Record, name, value string) []*guardUse {
+	return slices.DeleteFunc(guardsOf(records, value), func(g *guardUse) bool {
 		return name != "" && !slices.Contains(g.labelNames, name) || c.Guard != "" && !sameRoute(g.name, c.Guard) ||
 			c.Tenant != "" && !g.hasTenant(c.Tenant)
 	})
+}
+
+// chooseGuard returns the only one of the fitting guards.
+func (c *keysAllow) chooseGuard(a *cli.App, guards []*guardUse, records []onced.Record, name, value string) (*guardUse, error) {
 	isOther := func(r onced.Record) bool { // An unguarded operation can be the one that the operator has in mind.
 		return c.Tenant == "" && guards[0].tenant != "" && r.Tenant != guards[0].tenant && r.Subject.HasLabel(name, value)
 	}
@@ -161,8 +207,12 @@ func (c *keysAllow) chooseGuard(a *cli.App, records []onced.Record, name, value 
 		(c.Guard != "" || guards[0].once || slices.ContainsFunc(guards[0].members, isOpen)): // An open key must be settled first.
 		return guards[0], nil
 	}
+	c.printChoices(a, guards)
+	return nil, cli.Refuse(errors.New("nothing was changed, because the label alone does not say which guard and tenant you mean; add --tenant and --guard as in a line above"))
+}
+
+func (c *keysAllow) printChoices(a *cli.App, guards []*guardUse) {
 	for _, g := range guards[:min(len(guards), maxMatches)] {
 		fmt.Fprintf(a.Stderr, "--tenant=%s --guard=%s  %s\n", cli.ShellQuote(g.members[0].Tenant), cli.ShellQuote(g.name), cli.ShellComment(g.describe()))
 	}
-	return nil, cli.Refuse(errors.New("nothing was changed, because the label alone does not say which guard and tenant you mean; add --tenant and --guard as in a line above"))
 }

@@ -27,7 +27,7 @@ type Command struct {
 	Resume  keysResume  `cmd:"" help:"Continue named operations that wait for an operator."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
 	Erase   keysErase   `cmd:"" help:"Remove the stored content of a key, a label, or a tenant from all nodes. Retries still do not run."`
-	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either. To remove a customer's data, use erase."`
+	Forget  keysForget  `cmd:"" help:"Delete a record, and what is remembered of its key, so that the key can be used again. It then no longer blocks other keys either. To remove a customer's data, use erase."`
 }
 
 // keyArgument identifies a record.
@@ -63,6 +63,7 @@ func (*keysGet) Help() string {
 	return "KEY can also be the plain ID that a gateway took the key from, such as evt_1. For a key of several parts, pass one " +
 		"part, or all of them with a space between them. If no record has exactly this key, the command searches the scopes and tenants. " +
 		"KEY can also be the number of an order, or one of its parts, if the route has 'pays' or another guard.\n\n" +
+		"After a record has ended, the command says on which day its request was completed, for as long as the cluster remembers that.\n\n" +
 		"The output includes the key's history, except with --output json. The exit code is 1 unless the command shows a record."
 }
 
@@ -98,6 +99,7 @@ func (c *keysGet) Run(a *cli.App, parsed *kong.Context) error {
 		switch {
 		case len(order) == 0:
 		case len(search.matches) == 0 && !decided:
+			noteRemembered(ctx, a, k, c.Tenant, c.Key)
 			return c.showOrder(ctx, a, k, order)
 		case len(order) > 1 || !slices.ContainsFunc(search.matches, func(r onced.Record) bool { return r.ID == order[0].ID }):
 			fmt.Fprintf(a.Stderr, "note: this is also the number of an order; to see its keys, run %s\n", listCommand(c.Key))
@@ -113,6 +115,7 @@ func (c *keysGet) Run(a *cli.App, parsed *kong.Context) error {
 			_, err := c.show(ctx, a, k, match)
 			return err
 		}
+		search.findRemembered(ctx, k)
 		return search.notFound(missing)
 	})
 }
@@ -129,8 +132,7 @@ func (c *keysGet) showStep(ctx context.Context, a *cli.App, k cli.KeyClient, sea
 	return err
 }
 
-// show prints a record. If the record is gone, it prints the key's attempts and the decisions of operators instead, and
-// decided reports whether there are any.
+// show prints a record. If the record is gone, it prints the key's history instead, and decided reports whether there is one.
 func (c *keysGet) show(ctx context.Context, a *cli.App, k cli.KeyClient, id onced.ID) (decided bool, err error) {
 	record, err := k.Get(ctx, onced.GetRequest{ID: id, Wait: c.Wait, Stale: c.Stale})
 	missing := onced.CodeOf(err) == onced.CodeKeyNotFound
@@ -139,7 +141,7 @@ func (c *keysGet) show(ctx context.Context, a *cli.App, k cli.KeyClient, id once
 		history, _ = fullHistory(ctx, k, id) // The record is useful without it.
 	}
 	switch {
-	case missing && len(history.Decisions)+len(history.Attempts) > 0: // The record was released or deleted, or has expired.
+	case missing && len(history.Decisions)+len(history.Attempts)+len(history.Remembered) > 0: // The record was released or deleted, or has expired.
 		return true, errors.Join(printRecord(a, &c.ClusterFlags, onced.Record{ID: c.withTenant(a, id), Step: history.Step}, history), err)
 	case missing:
 		return false, err
@@ -181,8 +183,10 @@ func (c *keysForget) Run(a *cli.App, parsed *kong.Context) error {
 		return err
 	}
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
-		if err := search.refuseGuess(ctx, k, nil); err != nil {
-			return err
+		if !search.isOnlyRemembered(ctx, k) {
+			if err := search.refuseGuess(ctx, k, nil); err != nil {
+				return err
+			}
 		}
 		id := search.exact
 		record, _ := k.Get(ctx, onced.GetRequest{ID: id}) // It is only for the note.

@@ -92,6 +92,9 @@ func (c *keysList) listOperations(a *cli.App, parsed *kong.Context, r onced.List
 			}
 			if records = nil; last {
 				list.tenants = r.AllTenants || c.Tenant == ""
+				if r.LabelValue != "" && c.Account == "" {
+					defer noteRemembered(ctx, a, k, c.Tenant, r.LabelValue)
+				}
 				return list.end(r.Cursor)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file finds the records of an order by its number, and says when they stop blocking it.
@@ -108,6 +109,9 @@ func blockEnd(r onced.Record, now time.Time) string {
 func successEnd(r onced.Record, now time.Time) string {
 	end := "at " + formatInstant(r.ExpiresAt.Add(r.Tombstone), now)
 	switch {
+	case !r.Subject.HasOrder() && stored.IsRemembered(r.ExpiresAt.Sub(r.CompletedAt), r.Tombstone):
+		last := stored.DayOf(r.CompletedAt) + stored.RememberedDays
+		return "after " + last.String() + ", unless the cluster has no room to remember it that long"
 	case !r.Subject.HasOrder():
 		return end
 	case r.Subject.Pays.Proof && r.Subject.OncePer == onced.Guard{}:

@@ -83,6 +83,9 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 	if r.State == onced.StateCompleted && hasHistory(h) {
 		row("replays", replaySummary(h.Replays, now))
 	}
+	if len(h.Remembered) > 0 {
+		row("remembered", "a request with this key was completed on "+dayList(h.Remembered)+", and its record has ended")
+	}
 	printHistory(t, r, h, now)
 	if r.Response != nil {
 		row("response", summary(r.Response))
@@ -92,6 +95,8 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 		printNamedAdvice(row, r, h, now)
 	case r.Unfinished:
 		row("next", unfinishedAdvice(r, h, now))
+	case r.State == onced.StateAbsent && len(h.Remembered) > 0:
+		row("next", "a retry gets key_expired, and does not run; a different request can use the key; to let the same one run again, use onced keys forget")
 	default:
 		row("next", nextStep(r, now))
 	}

@@ -48,7 +48,7 @@ type node interface {
 	admin.History
 	onced.Lookups
 	onced.Guards
-	admin.RememberedGuards
+	admin.Memory
 	onced.Eraser
 	admin.Transfer
 	admin.APITokens

@@ -20,6 +20,7 @@ import (
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/terminal"
 	"github.com/onced/onced/internal/wire"
 )
@@ -63,7 +64,7 @@ func (c *Export) Run(a *cli.App) error {
 	return nil
 }
 
-// write writes one line for each key, and returns their number.
+// write writes one line for each key, or for many remembered ones, and returns the number of keys.
 func (c *Export) write(a *cli.App, to io.Writer) (keys int, err error) {
 	if c.DataDir != "" {
 		encryption, err := config.ReadEncryptionKeys(c.EncryptionKeyFile)
@@ -110,9 +111,13 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 		}
 		var lines []byte
 		for _, item := range page.Items {
-			if c.Tenant == "" || item.Tenant == c.Tenant {
+			item, count, err := c.selectKeys(item)
+			if err != nil {
+				return 0, err
+			}
+			if count > 0 {
 				lines, last, used[item.Route] = c.appendLine(lines, last, nil), &item, true
-				keys++
+				keys += count
 			}
 		}
 		if page.NextCursor == "" {
@@ -128,6 +133,24 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 		bar.Show(0, terminal.Thousands(keys)+" keys") // The total is not known.
 	}
 	return keys, nil
+}
+
+// selectKeys returns the part of an item that belongs in the export, and the number of its keys.
+func (c *Export) selectKeys(item admin.Item) (_ admin.Item, keys int, _ error) {
+	if !admin.IsMemoID(item.ID) {
+		if c.Tenant != "" && item.Tenant != c.Tenant {
+			return admin.Item{}, 0, nil
+		}
+		return item, 1, nil
+	}
+	memos, err := item.Memos()
+	if c.Tenant != "" {
+		memos = stored.OnlyTenant(memos, c.Tenant)
+	}
+	if len(memos) == 0 {
+		return admin.Item{}, 0, err
+	}
+	return admin.MemoItem(memos), len(memos), nil
 }
 
 // appendLine appends nothing if item is nil.

@@ -421,6 +421,8 @@ func describeItem(item admin.Item) string {
 		kept = "until " + item.ExpiresAt.Time().Format(time.RFC3339)
 	}
 	switch {
+	case admin.IsMemoID(item.ID):
+		return fmt.Sprintf("hashes of remembered keys, kept %s: retries get key_expired, and do not run", kept)
 	case item.OrderStatus == onced.OrderPaid && item.State == onced.StateCompleted:
 		return fmt.Sprintf("order paid, kept %s: retries get guard_already_done, and do not run", kept)
 	case item.Erased && item.State == onced.StateCompleted:
