@@ -85,9 +85,18 @@ public final class Call<T> {
         return this;
     }
 
-    /** Sets how long the result is kept. After that, the key runs again. The default is 24 hours. */
+    /** Sets how long the result is kept. The default is 24 hours. See {@link #tombstone} for later calls. */
     public Call<T> retention(Duration retention) {
         fields.put("retention", Checks.duration("retention", retention, Duration.ofSeconds(1), Duration.ofDays(400)));
+        return this;
+    }
+
+    /**
+     * Sets how long after the retention the key fails with {@code key_expired} instead of running again. With the
+     * default of zero and a retention of at least 24 hours, the same request fails until it is 30 days old.
+     */
+    public Call<T> tombstone(Duration tombstone) {
+        fields.put("tombstone", Checks.duration("tombstone", tombstone, Duration.ZERO, Duration.ofDays(400)));
         return this;
     }
 

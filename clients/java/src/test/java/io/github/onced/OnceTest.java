@@ -10,6 +10,7 @@ import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Iterator;
@@ -40,6 +41,7 @@ class OnceTest extends ProxiedTest {
     void refusesUnsafeOptionsBeforeAnyCall() {
         List<Executable> mistakes = List.of(() -> call().account(null), () -> call().account(""),
                 () -> call().account("\ud800"), () -> Order.of("shop-" + null), () -> call().lease(Duration.ZERO),
+                () -> call().tombstone(Duration.ofSeconds(-1)),
                 () -> call().request(new Object()), () -> onced.once(key, CompletableFuture.class),
                 () -> onced.once(key, Void.class).lookup(ProxiedTest::never),
                 () -> onced.once(key, String.class).lookup(ProxiedTest::never).run(ProxiedTest::never));
@@ -155,6 +157,13 @@ class OnceTest extends ProxiedTest {
                     call.run(attempt -> 1);
                     assertEquals(expected, sent.get("reserve").at("/lookup/by_account").asBoolean());
                 });
+    }
+
+    @Test
+    void setsTheTombstone() throws Exception {
+        call().tombstone(Duration.ofHours(1)).run(attempt -> 1);
+        Instant expiresAt = Instant.parse(stored().path("expires_at").asText());
+        assertEquals(expiresAt.plus(Duration.ofHours(1)), Instant.parse(stored().path("tombstone_until").asText()));
     }
 
     @Test
