@@ -120,7 +120,6 @@ func (o *operation) reserve(left time.Duration) admission.Result {
 	} else if onced.CodeOf(r.Err) == onced.CodeOutcomeUnknown && !o.policy.HasPays() { // The node knows what the lookup of an order can settle.
 		r.Err = o.adviseWithoutLookup(r.Err)
 	}
-	o.hadLabels = o.hadLabels || r.Record.Attempt > 1
 	switch o.reservation.State.Step {
 	case protect.Ask:
 		r.ReserveResult, r.Err = o.askInGap(r.ReserveResult)

@@ -313,11 +313,12 @@ func TestMarksDecide(t *testing.T) {
 	}
 }
 
-func TestNoMarkWithoutLabels(t *testing.T) {
+// TestMarkWithoutLabels verifies that the cluster can recognize a decline on any route, because it must not remember one.
+func TestMarkWithoutLabels(t *testing.T) {
 	runTill(t, Config{Routes: []Route{{Match: payOnce.Match}}}, func(s *till) {
 		s.pay("a", "Outcome", "declined", "Status", "500").want(500)
 		rec, err := s.keeper.Get(s.t.Context(), onced.GetRequest{ID: onced.ID{Tenant: "acme", Key: "a"}})
-		if _, marked := rec.Response.Mark(); err != nil || marked || rec.Subject != nil {
+		if err != nil || !rec.Response.Declines() || rec.Subject != nil {
 			s.t.Errorf("got %+v with %+v, and the error %v", rec, rec.Response, err)
 		}
 	})

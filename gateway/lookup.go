@@ -59,7 +59,7 @@ func (o *operation) lookUp(refusal error, wait time.Duration) (r admission.Resul
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+wait+q.MaxDuration())
 	defer cancel()
 	lockErr := o.g.settler().Settle(ctx, q, rec, lookup.Options{Wait: wait}, func(f lookup.Finding) {
-		o.probe, o.hadLabels = ProbeResult(f.Result), rec.Subject != nil
+		o.probe = ProbeResult(f.Result)
 		switch f.Result {
 		case lookup.Found: // If another response has been stored in the meantime, that one counts.
 			o.reservation.End(f.Ending)
@@ -164,7 +164,7 @@ func (o *operation) doubt(r *response, h http.Header) bool {
 func (o *operation) confirm(r *response) (responded bool) {
 	attempt := onced.Record{Token: o.token, Attempt: o.attempt}
 	ctx, q := context.WithoutCancel(o.req.Context()), o.query()
-	found, err := q.Send(ctx, attempt, o.hadLabels)
+	found, err := q.Send(ctx, attempt)
 	rejectedAlike := lookup.StatusOf(err) == r.meaning
 	loginExpired := rejectedAlike && r.meaning == http.StatusUnauthorized
 	switch {
@@ -229,7 +229,7 @@ func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, 
 	unconfirmed := o.reservation.Ask(o.background(), rec, func() protect.Outcome {
 		// The lookup is about earlier attempts. A service that rejects the token of a lookup from then on must accept ours.
 		earlier := onced.Record{Token: max(rec.Token, 2) - 1, Attempt: max(rec.Attempt, 2) - 1}
-		switch response, failure = o.query().Send(context.WithoutCancel(o.req.Context()), earlier, o.hadLabels); {
+		switch response, failure = o.query().Send(context.WithoutCancel(o.req.Context()), earlier); {
 		case failure != nil:
 			return protect.Unknown
 		case response != nil:

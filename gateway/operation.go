@@ -56,7 +56,6 @@ type operation struct {
 	reason      string      // of that error, or why the outcome is unknown; "" = none
 
 	blobUnreachable bool // the stored response is in a store that fails now
-	hadLabels       bool // an earlier attempt may have given the record labels, which the route can lack
 
 	circuit   *breaker.Attempt // nil without a breaker
 	delayed   bool             // the request has waited for the breaker

@@ -113,7 +113,7 @@ type response struct {
 	// retention is the retention_by_status of the response. 0 means the route's retention. It is 0 if the service
 	// reported the outcome, because the status then has no meaning.
 	retention time.Duration
-	mark      string // for guards: onced.OutcomeExecuted, onced.OutcomeDeclined, or "" if the status decides
+	mark      string // onced.OutcomeExecuted, onced.OutcomeDeclined, or "" if the status decides
 
 	// meaning is the HTTP status that tells a client the same as the response. It differs from status only for gRPC.
 	meaning   int
@@ -235,7 +235,7 @@ func (o *operation) ending(r *response, body []byte, complete bool) (e protect.E
 	}
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
 	if r.outcome == protect.Executed && (!r.store || o.policy.OmitsResponse && !r.repeats) {
-		e.Response = outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
+		e.Response = outbound.Marked(&onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
 		return e, nil
 	}
 	stored := &onced.Response{Status: r.status, Headers: outbound.StoredHeader(o.policy, r.header), BodyOmitted: !complete}
@@ -247,7 +247,7 @@ func (o *operation) ending(r *response, body []byte, complete bool) (e protect.E
 	}
 	switch {
 	case r.outcome == protect.Executed:
-		e.Response = outbound.Marked(o.policy, o.hadLabels, stored, r.mark)
+		e.Response = outbound.Marked(stored, r.mark)
 	case r.outcome == protect.NotExecuted && protect.IsRedirect(r.status):
 		e.Redirect = stored
 	}

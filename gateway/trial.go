@@ -81,7 +81,7 @@ func (t *Trial) LookUp(ctx context.Context) (*onced.Response, error) {
 		Upstream: t.client(), Settings: t.Settings, Match: match, ID: onced.ID{Key: t.Key}, Request: outbound.WithRequestID(t.Request),
 		RequestTimeout: DefaultRequestTimeout, Log: slog.New(slog.DiscardHandler),
 	}
-	return q.Send(ctx, onced.Record{ID: q.ID, Token: 1, Attempt: 1}, false)
+	return q.Send(ctx, onced.Record{ID: q.ID, Token: 1, Attempt: 1})
 }
 
 // LookUpOrder sends the lookup of the route's pays, which it must have. It returns paid, unpaid, failed, or pending, or an error.

@@ -47,8 +47,8 @@ func (q *Query) timeout() time.Duration { return min(q.Match.Policy.Timeout, q.R
 func (q *Query) MaxDuration() time.Duration { return maxLookupRequests * q.timeout() }
 
 // Send sends the lookup for the attempt of rec. It returns the response of the operation, nil if the operation never
-// happened, or an error if the upstream's response settles nothing. See [outbound.Marked] for hadLabels.
-func (q *Query) Send(ctx context.Context, rec onced.Record, hadLabels bool) (*onced.Response, error) {
+// happened, or an error if the upstream's response settles nothing.
+func (q *Query) Send(ctx context.Context, rec onced.Record) (*onced.Response, error) {
 	resp, body, err := q.fetchLookup(ctx, rec)
 	if err == nil {
 		err = checkLookup(resp)
@@ -59,7 +59,7 @@ func (q *Query) Send(ctx context.Context, rec onced.Record, hadLabels bool) (*on
 	case isEmptyList(resp.Header, body):
 		return nil, errors.New("the upstream returned an empty list: expected the operation's response, or 404")
 	}
-	found, err := q.foundResponse(resp, body, hadLabels)
+	found, err := q.foundResponse(resp, body)
 	if err == nil {
 		err = q.checkFound(ctx, rec)
 	}
@@ -165,7 +165,7 @@ func makeLookup(out *http.Request, s *routes.Settings, target *url.URL) {
 }
 
 // foundResponse converts the response to a lookup to the operation's stored response.
-func (q *Query) foundResponse(resp *http.Response, body []byte, hadLabels bool) (*onced.Response, error) {
+func (q *Query) foundResponse(resp *http.Response, body []byte) (*onced.Response, error) {
 	p, mark := q.Match.Policy, protect.ReportedMark(resp.Header)
 	header, status := outbound.ClientHeader(resp.Header), http.StatusOK
 	if lines := header[OriginalStatusHeader]; len(lines) > 0 {
@@ -179,7 +179,7 @@ func (q *Query) foundResponse(resp *http.Response, body []byte, hadLabels bool) 
 	}
 	outcome, store := p.Outcome(status, nil)
 	if outcome == protect.Executed && !store || p.OmitsResponse || int64(len(body)) > p.MaxResponse || outbound.MayBeTruncated(q.Log, resp, body) {
-		return outbound.Marked(p, hadLabels, &onced.Response{Status: status, BodyOmitted: true}, mark), nil
+		return outbound.Marked(&onced.Response{Status: status, BodyOmitted: true}, mark), nil
 	}
-	return outbound.Marked(p, hadLabels, &onced.Response{Status: status, Headers: outbound.StoredHeader(p, header), Body: body}, mark), nil
+	return outbound.Marked(&onced.Response{Status: status, Headers: outbound.StoredHeader(p, header), Body: body}, mark), nil
 }

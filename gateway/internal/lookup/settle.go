@@ -93,7 +93,7 @@ func (s Settler) record(ctx context.Context, rec onced.Record, f Finding) bool {
 //
 // now is the cluster's time before the lookup, because "not found" means nothing while the attempt may be running.
 func (s Settler) findOutcome(ctx context.Context, q *Query, rec onced.Record, now onced.Instant) (*onced.Response, Result) {
-	response, err := q.Send(ctx, rec, rec.Subject != nil)
+	response, err := q.Send(ctx, rec)
 	log, link := protect.WithRecord(q.Log, q.ID, rec), protect.ConsoleLink(s.Console, q.ID)
 	switch {
 	case err != nil:

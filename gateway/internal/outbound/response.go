@@ -8,7 +8,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
-	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
 )
@@ -36,13 +35,13 @@ func isCompleteJSON(codings string, body []byte) bool {
 	return last < '0' || last > '9'
 }
 
-// Marked adds a mark, which can be "", to a response for a record of the route if that can have labels. hadLabels means
-// that an earlier attempt may have given it labels, which the route can lack.
+// Marked adds a mark, which can be "", to a response that is about to be stored.
 //
-// The mark stores what guards cannot tell from the status of a response: whether its operation had an effect (spec §3.16).
+// The mark says what the cluster cannot tell from the status: whether the operation had an effect (spec §3.16).
+// That decides whether a guard counts the record, and whether the request is remembered (spec §3.21).
 // Replays do not contain it, because ClientHeader removes it.
-func Marked(p *routes.Policy, hadLabels bool, r *onced.Response, mark string) *onced.Response {
-	if mark != "" && (p.HasLabels() || p.HasPays() || hadLabels) {
+func Marked(r *onced.Response, mark string) *onced.Response {
+	if mark != "" {
 		r.Headers = append(r.Headers, onced.Header{Name: onced.OutcomeHeader, Value: mark})
 	}
 	return r
