@@ -115,12 +115,14 @@ func isOwn(err, target error) bool {
 }
 
 // ownError returns the error of a call or a step. If its function has failed with the error of an inner call, the
-// caller must not conclude that nothing has run. A problem with a record is from such a call even without a mark.
+// caller must not conclude that nothing has run, or that all is done.
 func (t *task) ownError(err error) error {
 	if err == nil || t.ending.Outcome != Unknown {
 		return err
 	}
-	if p := onced.AsProblem(err); !isInner(err) && !p.Code.IsGuard() && p.Record == nil {
+	p := onced.AsProblem(err)
+	isRefusal := p.Record != nil || p.Code.IsGuard() || p.Code == onced.CodeKeyExpired // Only an inner call causes these.
+	if !isInner(err) && !isRefusal {
 		return err
 	}
 	return withCause(notStored(t.Request, protect.Result{}, true, t.recordFor), err)

@@ -80,6 +80,7 @@ func TestInnerErrorDoesNotRepeatWork(t *testing.T) {
 		"not found":         work(func(context.Context) error { return client.ErrNotFound }).once,
 		"conflict":          conflicts,
 		"unlinked conflict": work(conflicts.withoutContext).inGoroutine,
+		"unlinked late key": func(context.Context) error { return onced.Problemf(onced.CodeKeyExpired, "it has no record") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, memory, charges := t.Context(), clienttest.NewMemoryClient(), 0
