@@ -235,6 +235,14 @@ func TestACPRequests(t *testing.T) {
 	gw.expectRuns(2)
 }
 
+func TestACPKeyIsUnusedAfterItsRetention(t *testing.T) {
+	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge", Contract: "acp"})
+	gw.send(charge("k", "x")).expect(t, 201, "")
+	gw.keeper.clockAhead.Store((onced.DefaultRetention + time.Second).Milliseconds())
+	gw.send(charge("k", "x")).expect(t, 201, "")
+	gw.expectRuns(2)
+}
+
 func TestACPEchoesTheRequestID(t *testing.T) {
 	up := startUpstream(t, respondWith(strings.Replace(created, "\r\n", "\r\nRequest-Id: first\r\n", 1)))
 	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Contract: "acp"})

@@ -32,6 +32,7 @@ type Contract struct {
 	Store, Release      []string
 	ReleaseUnlessStored []string // also the default of release, unless the route's store option names them
 	Retention           time.Duration
+	Tombstone           time.Duration
 	OnUnknown           string // "" means that each route must choose
 
 	// Rules that a route cannot change.
@@ -135,6 +136,8 @@ var contracts = []*Contract{
 		Name:  "acp", // Agentic Commerce Protocol, in which 409 means that a request with the same key is still running
 		Store: []string{"2xx", "3xx", "4xx"}, Release: slices.Concat(rejected, []string{"409"}),
 		Retention: onced.DefaultRetention, OnUnknown: "hold",
+		// The protocol treats an expired key as unused. Any tombstone keeps the cluster from remembering the request.
+		Tombstone:   time.Millisecond,
 		MaxKeyBytes: onced.MaxKeyBytes, KeyRequired: true, MinRetention: 24 * time.Hour, NeverStored: []string{"5xx"},
 		Scope: "route", JSONByValue: true, EchoesKey: true, echoesID: true, spacesInKeys: true,
 		errors: map[onced.Code]errorForm{
