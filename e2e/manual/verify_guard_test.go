@@ -65,8 +65,9 @@ func TestVerifyGuard(t *testing.T) {
 		again       int // of those, the ones for an order that has one already
 	}{
 		{name: "once_per", route: oncePer, order: "{order}", charges: 3, text: "it is still unused"},
-		{name: "no tombstone", route: `labels: {order: "path:order"}, once_per: order`, order: "{order}", charges: 3,
-			want: "options note", text: "after 24h0m0s, a new key can run"},
+		{name: "no tombstone", route: `labels: {order: "path:order"}, once_per: order`, order: "{order}", charges: 3},
+		{name: "short tombstone", route: `labels: {order: "path:order"}, once_per: order, tombstone: 1h`, order: "{order}", charges: 3,
+			want: "options note", text: "after 25h0m0s, a new key can run"},
 		{name: "short retention of a success", route: `labels: {order: "path:order"}, once_per: order, retention: 30d, retention_by_status: {2xx: 1h, 4xx: 1m}`,
 			order: "{order}", charges: 3, want: "options note", text: "after 1h0m0s, a new key can run"},
 		{name: "across accounts", route: inPath + "once_per: {label: order, across_accounts: true}, scope: route, contract: stripe", order: "{number}", charges: 3},

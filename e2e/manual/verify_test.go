@@ -179,6 +179,8 @@ func TestVerifyFile(t *testing.T) {
 		{block + route, rig.ExitDegraded, "add service: NAME"},
 		{"token_file: /missing\n" + named + route, rig.ExitDegraded, "it has no lookup"},
 		{named + route + "      retention: 10s\n", rig.ExitDegraded, "a retry after 10s runs the operation again"},
+		{named + route + "      timeout: 24h\n      tombstone: 1h\n", rig.ExitDegraded, "a retry after 25h0m0s runs the operation again"},
+		{named + route + "      timeout: 24h\n      lookup: GET /charges/{key}\n      lookup_by_account: true\n", 0, "protected, with a lookup"},
 	} {
 		if stdout, stderr, code := rig.Invoke(t, nil, "verify", "--config", rig.WriteFile(t, c.file)); code != c.code || !strings.Contains(stdout+stderr, c.text) {
 			t.Errorf("%s: exit code %d\n%s%s", c.file, code, stdout, stderr)

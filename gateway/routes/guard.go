@@ -62,7 +62,12 @@ func (p *Policy) IsGuarded() bool {
 // HasOncePer reports whether the route has that guard. p can be nil.
 func (p *Policy) HasOncePer() bool { return p != nil && p.oncePer != onced.Guard{} }
 
-// GuardLasts returns how long a success blocks other keys at least.
+// RemembersRequests reports whether the cluster refuses a completed request after the route's retention (spec §3.21).
+func (p *Policy) RemembersRequests() bool {
+	return p.Tombstone == 0 && p.Retention >= onced.DefaultRetention && !p.HasPays()
+}
+
+// GuardLasts returns how long the record of a success blocks other keys at least.
 func (p *Policy) GuardLasts() time.Duration {
 	retention := cmp.Or(p.retentionByStatus[2], p.Retention)
 	for status, d := range p.retentionByStatus {

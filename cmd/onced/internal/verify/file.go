@@ -92,6 +92,9 @@ func (f File) checkRoute(p *routes.Policy) Check {
 	return combine(findings, "protected, with a lookup").named(p.Match)
 }
 
+// rememberedFor is how long once_per lasts by default (spec §3.21).
+const rememberedFor = 30 * 24 * time.Hour
+
 // routeFindings returns the doubts about a route that no request can remove.
 func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 	r := f.route(p)
@@ -119,11 +122,14 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 		findings = append(findings, paysFindings(p, r)...)
 	}
 	// onced's own clients can retry for this long (docs/lookups.md).
-	if retries := p.Timeout + p.ProbeAfter + time.Minute; p.Retention+p.Tombstone < retries {
-		findings = append(findings, result(Warning, "a retry after %s runs the operation again", p.Retention+p.Tombstone).
+	retries := p.Timeout + p.ProbeAfter + time.Minute
+	if kept := p.Retention + p.Tombstone; kept < retries && !p.RemembersRequests() {
+		findings = append(findings, result(Warning, "a retry after %s runs the operation again", kept).
 			fix("set retention to more than any client retries, at least %s", retries))
 	}
-	if lasts := p.GuardLasts(); p.HasOncePer() && !p.HasPays() && lasts <= onced.DefaultRetention {
+	lasts := p.GuardLasts().Truncate(time.Second)
+	isRemembered := p.RemembersRequests() && lasts >= onced.DefaultRetention
+	if p.HasOncePer() && !p.HasPays() && !isRemembered && lasts < rememberedFor {
 		findings = append(findings, result(Note, "after %s, a new key can run for the same value again", lasts).fix("set tombstone, such as 90d"))
 	}
 	if r.Key == "optional" && !p.HasPays() {
