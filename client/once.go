@@ -45,6 +45,7 @@ type OnceOptions[T any] struct {
 	// declined card. The result is stored, but OncePer and Pays let another key run. nil means that of RegisteredLookup.
 	Declined func(T) bool
 
+	// Lease, Retention, Tombstone, and OnLapse work as in Options.
 	Lease, Retention, Tombstone time.Duration
 	OnLapse                     onced.OnLapse
 	// Wait is how long a duplicate waits for a running operation, or a guarded call for its turn.

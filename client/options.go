@@ -95,7 +95,7 @@ type Options struct {
 
 	Lease     time.Duration // 0 = onced.DefaultLease
 	Retention time.Duration // 0 = onced.DefaultRetention
-	Tombstone time.Duration // 0 = none
+	Tombstone time.Duration // how long the key is refused after that; 0 = see docs/how-it-works.md#late-retries
 	Wait      time.Duration // how long a duplicate waits for the running request, or a guarded one for its turn; 0 = 10 seconds for a browser's form; negative = never
 	OnLapse   onced.OnLapse // what happens when the lease expires
 

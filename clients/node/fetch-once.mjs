@@ -141,7 +141,10 @@ export function operationKey(name) {
   return key
 }
 
-/** Forgets the key of an operation. Call it after you have processed the final response, but not after an OnceError. */
+/**
+ * Forgets the key of an operation. Call it after you have processed the final response, but not after an OnceError.
+ * After the code key_expired, show the customer the earlier operation, and call it only if they ask for another one.
+ */
 export function finishOperation(name, key) {
   if (storage.get(name) === key) storage.delete(name) // Another tab may have started the next operation.
 }

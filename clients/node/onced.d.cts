@@ -18,7 +18,10 @@ export interface OperationOptions {
   lease?: Duration
   /** How long the response is stored. Default: `"24h"`. */
   retention?: Duration
-  /** How long the key cannot be used again after that. Default: `0`. */
+  /**
+   * How long the key fails with `key_expired` after that. With `0` and a retention of at least 24 hours, the same
+   * request fails until it is 30 days old. Default: `0`.
+   */
   tombstone?: Duration
   /** How long a duplicate waits for the running operation. Default: `0`, but `"10s"` for a browser's form; at most `"60s"`. */
   wait?: Duration

@@ -48,6 +48,8 @@ def place_order(task: Any, account: str, order: dict[str, Any]) -> str:
     except onced.OncedError as error:
         if error.code == "operation_pending":  # The call is stored, so the message can be acknowledged.
             return "pending"
+        if error.code == "key_expired":  # The operation has completed, and its result has expired.
+            return "done"
         if error.retry == "same_key":  # It may not be, for example because the cluster is down.
             raise task.retry(exc=error, countdown=5) from error
         raise

@@ -103,11 +103,12 @@ type Route struct {
 	// How long the operation can take before its client gets `504`, up to 24 hours. Default: `30s`.
 	Timeout Duration `yaml:"timeout"`
 	// How long a response is replayed, from 1 second to 400 days. A change affects only new keys.
-	// The retention must exceed the period in which your clients retry, because a
-	// later retry can run again. Default: `24h`.
+	// A [later retry](how-it-works.md#late-retries) gets no stored response, so the retention should exceed the
+	// period in which your clients retry. Default: `24h`.
 	Retention Duration `yaml:"retention"`
 	// How long after the retention a retry fails with `key_expired` instead of running again, up to 400 days.
-	// Default: `0s`.
+	// With `0s` and a retention of at least 24 hours, the same request
+	// [fails until it is 30 days old](how-it-works.md#late-retries). Default: `0s`.
 	Tombstone Duration `yaml:"tombstone"`
 	// How long a duplicate waits for the running request or its lookup, or a new key for its guard or the circuit breaker, up to 60
 	// seconds. If it is not set, a browser that submits a [form](forms.md) waits 10 seconds, and the breaker delays for 30. Default: `0s`.

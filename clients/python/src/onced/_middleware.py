@@ -99,8 +99,9 @@ class _Middleware:
     scope: a name that separates the keys of this service from those of others that use the same cluster.
     optional: passes requests without a key to the handler, without protection, unless their route has a guard.
     lease: how long a key stays reserved if this process fails.
-    retention: how long a response is replayed. After that, the same request runs again.
-    tombstone: how long after the retention a retry fails instead of running again.
+    retention: how long a response is replayed.
+    tombstone: how long after the retention a retry fails instead of running again. With 0 and a retention of at least
+        24 hours, the same request fails until it is 30 days old.
     wait: how long a repeated request waits for the running one. At most 60. The default is 0, but 10 for a browser.
     timeout: after this time, an ASGI handler is canceled, and the lease of a WSGI handler is no longer renewed.
     on_lapse: what happens if the lease expires. With "hold", the operation never runs again. With "retry", the next
