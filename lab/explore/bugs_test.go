@@ -171,7 +171,7 @@ var bugs = []bug{{
 	scenario: "late retry", broken: "although it has room for it",
 }, {
 	name: "the memory refuses a caller with its own period",
-	file: "fsm/remember.go", old: "if hasOwnPeriod(r.RetentionMs, r.TombstoneMs) {", new: "if false {",
+	file: "fsm/remember.go", old: "if stored.HasOwnPeriod(duration(r.RetentionMs), duration(r.TombstoneMs)) {", new: "if false {",
 	scenario: "late periods", broken: wrongDecision(keyExpired, runs),
 }, {
 	name: "the memory misses an ended member of a guard",
