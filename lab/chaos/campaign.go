@@ -67,6 +67,9 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 	if err := errors.Join(c.cluster.Start(), c.cluster.WaitReady(ctx, startTimeout)); err != nil {
 		return fmt.Errorf("starting the cluster: %w", err)
 	}
+	if err := c.waitForMemory(ctx); err != nil {
+		return fmt.Errorf("starting the cluster: %w", err)
+	}
 	c.start = time.Now()
 	c.report.Start = c.start.UTC().Truncate(time.Second)
 	c.watcher = c.cluster.Watch(c.log)
@@ -87,6 +90,19 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 		return errViolation
 	}
 	return nil
+}
+
+// waitForMemory waits until the cluster remembers requests. That needs all members, so the first fault could delay it.
+func (c *campaign) waitForMemory(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	return harness.Poll(ctx, func() error {
+		status, err := c.cluster.Nodes()[0].Status(ctx)
+		if err == nil && status.Remembered == nil {
+			return fmt.Errorf("the feature level is still %d", status.FeatureLevel)
+		}
+		return err
+	})
 }
 
 // tamper injects the faults for the time between rounds, if they are due. They also follow the last round, so that a short
@@ -198,6 +214,7 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 		incident := c.cluster.CheckNoIncident(ctx)
 		if add(check.Tables, incident); incident == nil {
 			users.RepeatOrders()
+			users.RepeatOldKeys()
 		}
 		if incident == nil && users.Guards {
 			users.PayAgain()

@@ -58,6 +58,9 @@ type checked struct {
 	Statuses       int `json:"statuses"`
 	FailedReserves int `json:"failed_reserves"`
 	Leases         int `json:"leases"`
+	OldKeys        int `json:"old_keys"`
+	LateReserves   int `json:"late_reserves"`
+	ExpiredKeys    int `json:"key_expired"`
 }
 
 func thousands(n int) string { return terminal.Thousands(n) }
@@ -85,6 +88,9 @@ func (r *report) add(h *history.History, elapsed time.Duration, found []check.Vi
 	}
 	r.Checked.FailedReserves += len(h.FailedReserves)
 	r.Checked.Leases += len(h.Leases)
+	r.Checked.OldKeys += len(h.OldKeys)
+	r.Checked.LateReserves += len(h.LateReserves)
+	r.Checked.ExpiredKeys += len(h.ExpiredKeys)
 	r.Stalls.add(h.Stalls)
 	for _, f := range h.Faults {
 		if len(f.Names) > 1 {
@@ -117,6 +123,8 @@ func (r *report) markdown() string {
 	fmt.Fprintf(&b, "- Checked with pays: %s orders, with %s keys\n- Checked without keys: %s requests\n"+
 		"- Checked for warnings: %s responses with the cluster's status\n",
 		thousands(c.PaysOrders), thousands(c.PaysKeys), thousands(c.Keyless), thousands(c.Statuses))
+	fmt.Fprintf(&b, "- Checked for late retries: %s old keys, with %s reserves, of which %s got key_expired\n",
+		thousands(c.OldKeys), thousands(c.LateReserves), thousands(c.ExpiredKeys))
 	fmt.Fprintf(&b, "- Compared on demand: %s\n", r.Comparisons)
 	if r.Tamperings > 0 {
 		fmt.Fprintf(&b, "- %d faults between rounds damaged the table of a running node\n", r.Tamperings)

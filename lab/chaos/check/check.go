@@ -30,6 +30,7 @@ const (
 	Pays            = "pays"            // the same for the orders of the route with pays
 	Keyless         = "keyless"         // the same without keys, and a response is shared only briefly and within its account
 	Bills           = "bills"           // a failing service charges each bill once, and only a route without a lookup needs an operator
+	Late            = "late"            // a remembered request does not run again, and no other request gets key_expired
 	Outcomes        = "outcomes"        // the gateways settle every unknown outcome of an order
 	Ghosts          = "ghosts"          // no reservation remains without a holder
 	Leases          = "leases"          // no lease ends early
@@ -74,6 +75,7 @@ func All(h *history.History, charges map[string][]string, starts func(node strin
 	c.charges(charges)
 	c.ghosts(starts)
 	c.leases()
+	c.late()
 	return c.found
 }
 

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/lab/chaos/history"
@@ -65,7 +66,7 @@ func (c *Clients) Run(ctx context.Context) {
 	}{
 		{8, c.linearClient}, {5, c.worker}, {3, c.buyer}, {2, c.reserveWithoutOwner}, {2, c.reserveOnTwoNodes},
 		{1, c.holdLeases}, {1, c.readStale}, {6, c.redisClient}, {1, c.rushOfWorkers}, {1, c.rushOfBuyers},
-		{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys}, {1, c.payer},
+		{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys}, {1, c.payer}, {1, c.retryLate},
 	} {
 		for range kind.count {
 			id++
@@ -128,6 +129,7 @@ func (c *Clients) send(ctx context.Context, method, url string, header http.Head
 	if r.raw, r.err = io.ReadAll(got.Body); r.err == nil {
 		_ = json.Unmarshal(r.raw, &r) // the responses of the payment provider have other fields
 	}
+	c.noteExpired(keyOf(request), onced.Code(r.Code))
 	return r
 }
 

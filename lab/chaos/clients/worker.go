@@ -114,6 +114,7 @@ func (o *operation) reserve(ctx context.Context) bool {
 			})
 			return false
 		case code != onced.CodeRequestInProgress:
+			o.noteExpired(string(o.id.Key), code)
 			return false
 		}
 		harness.Sleep(ctx, onced.AsProblem(err).RetryAfter)

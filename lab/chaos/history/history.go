@@ -133,6 +133,9 @@ type History struct {
 	Bills          []Bill
 	BillResponses  []BillResponse
 	Resolved       []string // the keys that needed an operator
+	OldKeys        []OldKey
+	LateReserves   []LateReserve
+	ExpiredKeys    []string // of all requests that failed with key_expired
 	Faults         []Fault
 	Final          []Record // after the faults, from every node
 	Writes         []int64  // when clients received the acknowledgment of a write
@@ -188,6 +191,7 @@ func (h *History) Write(path string) error {
 		events("settled", h.Settled), events("lease", h.Leases), events("charge", h.Charges),
 		events("payment", h.Payments), events("fault", h.Faults), events("final read", h.Final),
 		events("bill", h.BillResponses), events("resolved", h.Resolved),
+		events("old key", h.OldKeys), events("late reserve", h.LateReserves), events("key_expired", h.ExpiredKeys),
 		events("probe", h.Probes), events("period", h.Periods), events("stall", h.Stalls),
 	} {
 		for _, e := range events {
