@@ -19,26 +19,31 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
 const (
 	ordersPerStep = 500 // between two steps of the upgrade
-	extraEvery    = 10  // orders for each one with pays, and for each named operation
+	extraEvery    = 10  // orders for each one with pays, for each named operation, and for each card
 	customers     = 16  // who order at the same time
 )
 
 // oldestPeer is the oldest release whose nodes can run beside those of the working tree.
 const oldestPeer = withSetup
 
-// TestRollingUpgrade upgrades a cluster of each release since 1.3.0 node by node, takes it back, and upgrades it again. The
-// gateway follows. The release's gateway and its clients for Go, Node.js, and Python take orders all the time. Every order must
-// be charged once, and no request may fail even once.
+// TestRollingUpgrade upgrades two nodes of a cluster of each release since 1.3.0, takes them back, and upgrades all three. If
+// that raises the feature level, a downgrade must be refused. The gateway follows. The release's gateway and its clients for Go,
+// Node.js, and Python take orders all the time. Every order must be charged once, and no request may fail even once.
 //
 // The nodes encrypt their data, and the gateway guards each order against a second key. The load also has orders with pays and
 // unfinished named operations. New gateways and clients then join the old ones, so that the duplicates of an order reach both.
+//
+// In the end, the clocks of the nodes advance by two days. Old and new gateways and clients must then refuse every order, and
+// run the declines again.
 func TestRollingUpgrade(t *testing.T) {
 	requireScriptServices(t)
 	for _, r := range released[slices.Index(released, oldestPeer):] {
@@ -74,18 +79,7 @@ func upgradeWithDowntime(t *testing.T, r release) {
 	if err == nil || !strings.Contains(err.Error(), refusal) {
 		t.Fatalf("the check has the error %v, want one with %q", err, refusal)
 	}
-	must(t, n.Stop(harness.StopTimeout))
-	n.Binary = next
-	must(t, n.Start())
-	eventually(t, func() error {
-		if n.Running() {
-			return errors.New("the new node runs beside the old ones")
-		}
-		return nil
-	})
-	if log := n.LogTail(5); !strings.Contains(log, refusal) {
-		t.Fatalf("the new node has stopped without %q:\n%s", refusal, log)
-	}
+	wantRefusedStart(t, n, next, refusal)
 	startWith(t, cluster, old, n)
 	takeOrders("the refused node has gone back")
 
@@ -95,6 +89,47 @@ func upgradeWithDowntime(t *testing.T, r release) {
 	startWith(t, cluster, next, cluster.Nodes[2])
 	m.replayAll()
 	wantEqualTables(t, cluster)
+}
+
+// wantRefusedStart restarts a node with a binary that must exit with a refusal.
+func wantRefusedStart(t *testing.T, n *harness.Node, binary, refusal string) {
+	t.Helper()
+	must(t, n.Stop(harness.StopTimeout))
+	n.Binary = binary
+	must(t, n.Start())
+	eventually(t, func() error {
+		if n.Running() {
+			return fmt.Errorf("%s is still running, and should fail with %q", n.Name, refusal)
+		}
+		return nil
+	})
+	if log := n.LogTail(5); !strings.Contains(log, refusal) {
+		t.Fatalf("%s has stopped without %q:\n%s", n.Name, refusal, log)
+	}
+}
+
+// waitForLevel waits until all nodes report a feature level.
+func waitForLevel(t *testing.T, cluster *harness.Cluster, level uint32) {
+	t.Helper()
+	for _, n := range cluster.Nodes {
+		eventually(t, func() error {
+			status, err := n.Status(t.Context())
+			if err == nil && status.FeatureLevel != level {
+				return fmt.Errorf("%s has the feature level %d, want %d", n.Name, status.FeatureLevel, level)
+			}
+			return err
+		})
+	}
+}
+
+// leaderFirst returns the nodes in the order in which nodes of both releases can lead a mixed cluster.
+func leaderFirst(t *testing.T, cluster *harness.Cluster) []*harness.Node {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	leader, err := cluster.WaitLeader(ctx)
+	must(t, err)
+	return append([]*harness.Node{leader}, cluster.Except(leader)...)
 }
 
 // startOldCluster starts three nodes with the binary of a release. They encrypt their data if the release can.
@@ -151,32 +186,45 @@ func upgrade(t *testing.T, r release) {
 	must(t, os.CopyFS(filepath.Join(source, "e2e/service"), os.DirFS("../frameworks/services/go")))
 	m.addService("Go", source, goBuild(t, source, "./e2e/service"))
 	m.addScriptServices(source)
-	m.extras = []extraLoad{newPaysLoad(m, gateway), newStepsLoad(m, source)}
+	cardPayments := newCardLoad(m, gateway)
+	m.extras = []extraLoad{newPaysLoad(m, gateway), newStepsLoad(m, source), cardPayments}
 	m.phase.Store("before")
 	stop := m.open()
 	defer stop()
 	m.step("all nodes run " + string(r))
 	m.phase.Store("during")
+	before, err := cluster.Nodes[0].Status(t.Context())
+	must(t, err)
 
-	install := func(binary, done string) {
-		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		defer cancel()
-		leader, err := cluster.WaitLeader(ctx)
+	check := func(n *harness.Node) {
+		_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
 		must(t, err)
-		// The leader is first, so that nodes of both releases can lead the mixed cluster.
-		for _, n := range append([]*harness.Node{leader}, cluster.Except(leader)...) {
-			_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
-			must(t, err)
+	}
+	install := func(binary, done string, except *harness.Node) {
+		for _, n := range leaderFirst(t, cluster) {
+			if n == except {
+				continue
+			}
+			check(n)
 			must(t, n.Stop(harness.StopTimeout))
 			m.step(n.Name + " is stopped")
 			startWith(t, cluster, binary, n)
 			m.step(n.Name + " is " + done)
 		}
 	}
-	install(next, "upgraded")
-	install(old, "downgraded")
-	install(next, "upgraded again")
-	_, err := run(".", next, "compare", "--nodes", m.nodes) // under load
+	staysOld := leaderFirst(t, cluster)[2] // It keeps the feature level from rising.
+	install(next, "upgraded", staysOld)
+	waitForLevel(t, cluster, before.FeatureLevel)
+	install(old, "downgraded", staysOld)
+	install(next, "upgraded for good", nil)
+	waitForLevel(t, cluster, fsm.Version)
+	if before.FeatureLevel < fsm.Version {
+		check(staysOld)
+		wantRefusedStart(t, staysOld, old, "cannot downgrade")
+		startWith(t, cluster, next, staysOld)
+		m.step("the downgrade of " + staysOld.Name + " was refused")
+	}
+	_, err = run(".", next, "compare", "--nodes", m.nodes) // under load
 	must(t, err)
 	_, addr = m.startGateway(next)
 	root, err := filepath.Abs("../..")
@@ -196,6 +244,13 @@ func upgrade(t *testing.T, r release) {
 		extra.finish()
 	}
 	m.replayAll()
+	wantEqualTables(t, cluster)
+
+	m.passTime(cluster, 48*time.Hour)
+	_, addr = m.startGateway(old)
+	m.add("gateway", addr)
+	cardPayments.retryLate(addr)
+	m.retryAllLate()
 	m.logCounts()
 	wantEqualTables(t, cluster)
 }
@@ -213,6 +268,7 @@ type market struct {
 
 	begun, served atomic.Int64 // orders
 	phase         atomic.Value // "before", "during", or "after" the upgrade
+	phases        sync.Map     // in which the orders were served, by number
 
 	mu      sync.Mutex
 	charges map[string][]string // the IDs for each key
@@ -312,7 +368,7 @@ func (m *market) startGateway(onced string) (p *harness.Process, addr string) {
 	}
 	routes := "{" + route + "}"
 	if m.release.since(level10) {
-		routes += ", " + paysRoute
+		routes += ", " + paysRoute + ", " + cardRoute
 	}
 	account := "account: authorization"
 	if !m.release.since(level10) {
@@ -379,6 +435,7 @@ func (m *market) open() (stop func()) {
 						extra.begin(int(order / extraEvery))
 					}
 				}
+				m.phases.Store(order, m.phase.Load())
 				m.served.Add(1)
 			}
 		})
