@@ -6,6 +6,10 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/lab/memnet"
 )
 
@@ -93,5 +97,76 @@ func TestEndOfLeaseOnIdleCluster(t *testing.T) {
 		c.clusterTime("stamp")            // A read calculates its wait from the last stamp.
 		check(old, 2200*time.Millisecond) // a second until the next stamp, and another until the read looks again
 		check(c.reserve(onced.ReserveRequest{ID: id("new"), Lease: 1300 * time.Millisecond}), 200*time.Millisecond)
+	})
+}
+
+// TestRetryAfterLongOutage stops the cluster for longer than the retention, as a client keeps retrying.
+func TestRetryAfterLongOutage(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		const day = 24 * time.Hour
+		c.wantLevel(fsm.Version)
+		c.checkComplete("key", c.reserve(onced.ReserveRequest{ID: id("key")}).Token, "")
+		for _, step := range []struct {
+			outage time.Duration
+			want   onced.Code
+		}{{2 * day, onced.CodeKeyExpired}, {27 * day, onced.CodeKeyExpired}, {2 * day, ""}} {
+			c.stopAll()
+			time.Sleep(step.outage)
+			for i := range c.nodes {
+				c.start(i)
+			}
+			c.waitReady()
+			c.checkReserve(c.follower(), "key", step.want)
+			c.waitEqualTables()
+			_, err := c.nodes[0].Get(c.t.Context(), onced.GetRequest{ID: id("key")})
+			history, _ := c.nodes[1].KeyHistory(c.t.Context(), id("key"))
+			if step.want != "" && (codeOf(err) != onced.CodeKeyNotFound || len(history.Remembered) != 1) {
+				c.t.Errorf("a read gets %v, and the history has the days %v", err, history.Remembered)
+			}
+			if got := c.compare(); len(got.Differences) > 0 || got.Compared != 1 {
+				c.t.Errorf("got the comparison %+v", got)
+			}
+		}
+	})
+}
+
+func TestSmallestNodeLimitsMemory(t *testing.T) {
+	inVirtualTime(t, keepDefaults, func(c *virtualCluster) {
+		limit := func() uint64 {
+			time.Sleep(30 * time.Second)
+			c.waitEqualTables()
+			return c.nodes[c.leader()].LocalStatus().Remembered.Limit
+		}
+		usual, small := limit(), c.follower()
+		backups := 1_000_000
+		c.alsoAdjust(func(i int, cfg *cluster.Config) {
+			if i == small {
+				cfg.BackupsOnDisk = backups
+			}
+		})
+		c.restart(small)
+		lowered := limit()
+		if lowered == 0 || lowered >= usual {
+			c.t.Fatalf("a small node has changed the limit from %d to %d", usual, lowered)
+		}
+		c.stop(small)
+		if got := limit(); got != lowered {
+			c.t.Errorf("while the small node is down, the limit is %d, want %d", got, lowered)
+		}
+		backups = 0
+		c.start(small)
+		if got := limit(); got != usual {
+			c.t.Errorf("after the node has grown, the limit is %d, want %d", got, usual)
+		}
+	})
+}
+
+func TestImportOfMemosNeedsTheirLevel(t *testing.T) {
+	older := func(cfg *cluster.Config) { cfg.SetMaxLevel(admin.MemoryLevel - 1) }
+	inVirtualTime(t, older, func(c *virtualCluster) {
+		item := admin.MemoItem([]stored.Memo{{Day: stored.DayOf(onced.InstantOf(time.Now())), Name: stored.KeyName(id("key"))}})
+		if _, err := c.nodes[0].Import(c.t.Context(), admin.ImportRequest{Items: []admin.Item{item}}); codeOf(err) != onced.CodeInvalidRequest {
+			c.t.Errorf("got %v, want a refusal", err)
+		}
 	})
 }

@@ -243,6 +243,14 @@ func TestACPKeyIsUnusedAfterItsRetention(t *testing.T) {
 	gw.expectRuns(2)
 }
 
+func TestACPRemembersOncePer(t *testing.T) {
+	route := Route{Match: "POST /charge", Contract: "acp", Labels: map[string]string{"order": "body:/order"}, OncePer: &Guard{Label: "order"}}
+	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, route)
+	gw.send(charge("first", `{"order":"7"}`)).expect(t, 201, "")
+	gw.keeper.clockAhead.Store((2 * onced.DefaultRetention).Milliseconds())
+	gw.send(charge("second", `{"order":"7"}`)).expect(t, 409, "guard_already_done")
+}
+
 func TestACPEchoesTheRequestID(t *testing.T) {
 	up := startUpstream(t, respondWith(strings.Replace(created, "\r\n", "\r\nRequest-Id: first\r\n", 1)))
 	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Contract: "acp"})

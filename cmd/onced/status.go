@@ -283,9 +283,9 @@ func (r *statusReport) printMemory(w io.Writer) {
 	if m == nil {
 		return
 	}
-	fmt.Fprintf(w, "\nremembers requests back to %s (%s)", m.Since, english.Plural(m.Days, "day", ""))
+	fmt.Fprintf(w, "\nremembers requests back to %s (%s) · remembered keys: %s", m.Since, english.Plural(m.Days, "day", ""), terminal.Thousands(int(m.Keys)))
 	if m.Limit != 0 {
-		fmt.Fprintf(w, ": %s keys past their retention, with room for %s", terminal.Thousands(int(m.Keys)), terminal.Thousands(int(m.Limit)))
+		fmt.Fprintf(w, " of at most %s", terminal.Thousands(int(m.Limit)))
 	}
 	fmt.Fprintln(w)
 }

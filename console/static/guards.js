@@ -6,7 +6,7 @@ import {element, time} from './dom.js';
  * @typedef {{label: string, name: string, across_accounts?: boolean}} Guard
  * @typedef {import('./history.js').KeyRecord & {labels?: Record<string, string>, erased_labels?: Record<string, string>, erased_at?: string,
  *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean, pays?: {label: string, name: string, proof?: boolean},
- *   expires_at?: string, tombstone_until?: string, may_run_until?: string,
+ *   completed_at?: string, expires_at?: string, tombstone_until?: string, may_run_until?: string,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
  *   route?: string, request?: string, created_at?: string, response?: {status: number}}} Operation
  */

@@ -149,7 +149,11 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	p.Timeout = c.duration("timeout", r.Timeout, defaultTimeout, time.Millisecond, maxTimeout)
 	p.ProbeAfter = c.duration("lookup_after", r.ProbeAfter, p.Timeout, 0, maxTimeout)
 	p.Retention = c.duration("retention", r.Retention, ct.Retention, onced.MinRetention, onced.MaxRetention)
-	p.Tombstone = c.duration("tombstone", r.Tombstone, ct.Tombstone, 0, onced.MaxTombstone)
+	tombstone := ct.Tombstone
+	if r.OncePer != nil { // The guard must be remembered, and would refuse a late retry in any case.
+		tombstone = 0
+	}
+	p.Tombstone = c.duration("tombstone", r.Tombstone, tombstone, 0, onced.MaxTombstone)
 	p.Wait = c.duration("wait", r.Wait, 0, 0, onced.MaxWait)
 	p.PageWait = c.duration("wait", r.Wait, defaultPageWait, 0, onced.MaxWait)
 	p.BreakerWait = c.duration("wait", r.Wait, defaultDelay, 0, onced.MaxWait)

@@ -26,6 +26,7 @@ type fakeNode struct {
 	redistable.Markers
 	admin.Searcher
 	admin.History
+	admin.Memory
 	admin.APITokens
 	onced.Eraser
 	httpapi.Admin
