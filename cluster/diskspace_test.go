@@ -192,7 +192,8 @@ func TestClusterWithRoomSendsNothingAboutSpace(t *testing.T) {
 			return memnet.Fault{}
 		})
 		time.Sleep(10 * time.Second)
-		if calls.Load() > 0 || surveys.Load() > 0 {
+		const forMemory = 2 // The leader asks each follower once for its room for remembered keys.
+		if calls.Load() > 0 || surveys.Load() > forMemory {
 			c.t.Errorf("got %d calls about space, and %d for the state of a member", calls.Load(), surveys.Load())
 		}
 	})

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -14,7 +15,10 @@ import (
 
 // Memory describes the memos of a table. It is never modified, only replaced.
 type Memory struct {
-	Since int64  // when the cluster reached admin.MemoryLevel
+	Since int64 // when the cluster reached admin.MemoryLevel
+	// Whole is the day from which the table has had all memos: that of Since, or the oldest day of another cluster's memos.
+	// An earlier day has only the records that were still live then.
+	Whole stored.Day
 	Limit uint64 // of all memos together; 0 until the leader has set it
 	// First is the oldest day that is not forgotten. It never decreases, so a day is remembered whole or not at all.
 	First  stored.Day
@@ -68,7 +72,7 @@ func (m *Memory) from(first stored.Day) *Memory {
 	if first <= m.First {
 		return m
 	}
-	next := &Memory{Since: m.Since, Limit: m.Limit, First: first}
+	next := &Memory{Since: m.Since, Whole: m.Whole, Limit: m.Limit, First: first}
 	copy(next.Counts[:], m.Counts[min(int(first-m.First), len(m.Counts)):])
 	return next
 }
@@ -87,7 +91,7 @@ func (m *Meta) advanceMemory() {
 		return
 	}
 	if m.Memory == nil {
-		m.Memory = &Memory{Since: m.Clock}
+		m.Memory = &Memory{Since: m.Clock, Whole: dayOf(m.Clock)}
 	}
 	m.Memory = m.Memory.from(oldestDay(m.Clock))
 }
@@ -98,7 +102,7 @@ func (m Meta) MemoryStatus() *admin.MemoryStatus {
 	if memory == nil {
 		return nil
 	}
-	since := slices.Min(append(memory.Days(), max(dayOf(memory.Since), memory.First)))
+	since := max(memory.Whole, memory.First)
 	return &admin.MemoryStatus{
 		Since: since, Days: int(max(dayOf(m.Clock)-since, 0)), Keys: memory.Total(), Limit: memory.Limit,
 		Shortened: memory.First > oldestDay(m.Clock),
@@ -171,6 +175,12 @@ func (x executor) importMemos(_ onced.ID, item *command.Item, _ int64) (admin.Im
 			outcome = admin.ImportPresent
 		}
 	}
+	if meta := x.Meta(); len(memos) > 0 && memos[0].Day < meta.Memory.Whole {
+		next := *meta.Memory
+		next.Whole = memos[0].Day
+		meta.Memory = &next
+		x.PutMeta(meta)
+	}
 	return outcome, nil
 }
 
@@ -180,8 +190,11 @@ func LimitMemoryCommand(limit uint64) *command.Command {
 }
 
 // AllowMemosCommand returns the command that deletes the memos of keys for an operator. There must be at least one.
-func AllowMemosCommand(keys []stored.Memo, who, reason string) *command.Command {
-	decision := &command.Decision{Id: idMessage(admin.MemoID(keys[0])), Action: admin.DecisionAllowed, Who: who, Reason: reason}
+// tenant is "" if it is not known.
+func AllowMemosCommand(keys []stored.Memo, tenant, who, reason string) *command.Command {
+	id := admin.MemoID(keys[0])
+	id.Tenant = cmp.Or(tenant, id.Tenant)
+	decision := &command.Decision{Id: idMessage(id), Action: admin.DecisionAllowed, Who: who, Reason: reason}
 	change := &command.ChangeMemory{Forget: stored.AppendMemos(nil, keys...)}
 	return &command.Command{Decision: decision, Kind: &command.Command_ChangeMemory{ChangeMemory: change}}
 }
@@ -207,7 +220,7 @@ const memoryVersion = 1
 
 // Append appends the encoding of m to b.
 func (m *Memory) Append(b []byte) []byte {
-	b = appendInts(append(b, memoryVersion), m.Since, int64(m.First))
+	b = appendInts(append(b, memoryVersion), m.Since, int64(m.Whole), int64(m.First))
 	b = binary.AppendUvarint(b, m.Limit)
 	for _, count := range m.Counts {
 		b = binary.AppendUvarint(b, count)
@@ -219,7 +232,7 @@ func (m *Memory) Append(b []byte) []byte {
 func DecodeMemory(b []byte) (*Memory, error) {
 	d := decoder{b: b}
 	version := d.byte()
-	m := &Memory{Since: d.varint(), First: stored.Day(d.varint()), Limit: d.uvarint()}
+	m := &Memory{Since: d.varint(), Whole: stored.Day(d.varint()), First: stored.Day(d.varint()), Limit: d.uvarint()}
 	for i := range m.Counts {
 		m.Counts[i] = d.uvarint()
 	}

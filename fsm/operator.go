@@ -78,7 +78,7 @@ func (x executor) allow(c *command.Allow, d *command.Decision) (*Row, Outcome, e
 	id := recordID(c.Id)
 	row, outcome, err := x.findExpected(id, c.ExpectedToken)
 	switch {
-	case outcome == OutcomeKeyNotFound:
+	case outcome == OutcomeKeyNotFound && c.ExpectedToken == 0: // With a token, the operator has seen a record.
 		return x.forgetRemembered(id, d)
 	case err != nil || outcome != OutcomeDone:
 		return row, outcome, err

@@ -52,7 +52,7 @@ func (m Meta) MemosOf(id onced.ID, r *Row) ([]stored.Memo, error) {
 	}
 	memos := []stored.Memo{key}
 	for _, guard := range oncePerIDs(id.Tenant, r.subject()) {
-		memos = append(memos, key.GuardMemo(guardName(guard)))
+		memos = append(memos, key.GuardMemo(guardName(guard), r.subject().OncePer.Label))
 	}
 	return memos, nil
 }
@@ -75,21 +75,16 @@ func guardName(guard onced.ID) string {
 	return stored.GuardPrefix(key[:LabelPrefixBytes], guard.Tenant) + stored.GuardSuffix(key)
 }
 
-// MemoSearch returns how the names of the memos for a query begin, and which of the memos with that prefix it selects.
-func MemoSearch(q admin.MemoryQuery) (prefix string, selects func(stored.Memo) bool) {
-	if q.Key != "" {
-		return stored.KeyPrefix(q.Key, q.Tenant), func(stored.Memo) bool { return true }
-	}
+// GuardSearch returns how the names of the memos for a query by value begin, and which of those memos it selects.
+func GuardSearch(q admin.MemoryQuery) (prefix string, selects func(stored.Memo) bool) {
 	subject := &onced.Subject{Labels: map[string]string{"": q.Value}}
 	key := string(GuardID(q.Tenant, subject, onced.Guard{Name: q.Guard}).Key)
 	label := key[:LabelPrefixBytes]
 	copies := stored.GuardPrefix(label, allAccounts) // Each of these also has a memo in its own tenant.
-	suffix := ""
-	if q.Guard != "" {
-		suffix = stored.GuardSuffix(key)
-	}
 	return stored.GuardPrefix(label, q.Tenant), func(m stored.Memo) bool {
-		return !strings.HasPrefix(m.Name, copies) && strings.HasSuffix(m.Name, suffix)
+		fitsGuard := q.Guard == "" || strings.HasSuffix(m.Name, stored.GuardSuffix(key))
+		fitsLabel := q.Label == "" || m.HasLabel(q.Label)
+		return fitsGuard && fitsLabel && !strings.HasPrefix(m.Name, copies)
 	}
 }
 
@@ -156,7 +151,7 @@ func (x executor) loadRetired(r *request) error {
 // recall returns the memos with a name that are recent enough to refuse a request.
 func (x reader) recall(r *request, name string) ([]stored.Memo, error) {
 	memos, err := x.Memos(name)
-	if stored.HasOwnPeriod(duration(r.RetentionMs), duration(r.TombstoneMs)) {
+	if r.TombstoneMs != 0 { // Its own periods replace the memory.
 		isOver := func(m stored.Memo) bool { return int64(m.Day.Start())+r.RetentionMs+r.TombstoneMs <= x.now }
 		memos = slices.DeleteFunc(memos, isOver)
 	}
@@ -165,7 +160,7 @@ func (x reader) recall(r *request, name string) ([]stored.Memo, error) {
 
 // checkMemory refuses a request that is remembered, whichever other request has the key now.
 func (x executor) checkMemory(r *request) (*Row, Outcome, error) {
-	hasRecord := !r.isUnused() && r.row.hasFingerprint(r.id, string(r.Fingerprint))
+	hasRecord := !r.isUnused() && r.row.mayHaveFingerprint(r.id, string(r.Fingerprint))
 	if hasRecord || isOwnScope(r.id.Scope) || x.Meta().Memory.Total() == 0 {
 		return nil, proceed, nil
 	}
@@ -176,6 +171,11 @@ func (x executor) checkMemory(r *request) (*Row, Outcome, error) {
 		}
 	}
 	return nil, proceed, err
+}
+
+// mayHaveFingerprint is like hasFingerprint, but is also true for an imported row that has none yet.
+func (r *Row) mayHaveFingerprint(id onced.ID, fingerprint string) bool {
+	return r.AnyFingerprint || r.hasFingerprint(id, fingerprint)
 }
 
 // findRemembered returns the obstacle of a remembered operation that blocks the request's once_per, or the outcome proceed.
@@ -189,8 +189,10 @@ func (x reader) findRemembered(r *request, s *onced.Subject) (obstacle, error) {
 			return obstacle{}, err
 		}
 		for _, memo := range memos {
-			if _, blocks, err := x.Memo(memo.Day, memo.KeyName()); blocks || err != nil {
-				return obstacle{member{row: resultWithDay(memo.Day)}, s.OncePer, OutcomeGuardDone}, err
+			for _, key := range memo.KeyNames() {
+				if _, blocks, err := x.Memo(memo.Day, key); blocks || err != nil {
+					return obstacle{member{row: resultWithDay(memo.Day)}, s.OncePer, OutcomeGuardDone}, err
+				}
 			}
 		}
 	}

@@ -229,6 +229,31 @@ func TestRememberedRequests(t *testing.T) {
 			m.want(changed, want)
 		}
 	})
+	inMonth(t, "a longer retention for the response", func(m *month) {
+		brief := first
+		brief.Retention = time.Hour
+		granted, _ := m.reserve(brief)
+		m.apply(fsm.CompleteCommand(onced.CompleteRequest{ID: first.ID, Token: granted.Record.Token, Response: created, Retention: day}))
+		m.at(2 * day)
+		m.want(brief, onced.CodeKeyExpired)
+	})
+	inMonth(t, "a declined step after an attempt without steps", func(m *month) {
+		r := first
+		r.OnLapse = onced.Retry
+		if _, err := m.reserve(r); err != nil {
+			m.Fatal(err)
+		}
+		m.at(time.Hour)
+		r.Steps = true
+		granted, _ := m.reserve(r)
+		m.run(onced.ReserveRequest{
+			ID:   onced.ID{Tenant: "t", Scope: onced.StepScope, Key: stored.StepKey(granted.StepSeed, "charge")},
+			Step: &onced.Step{Name: "charge", Key: r.Key, Token: granted.Record.Token},
+		}, declined)
+		m.apply(fsm.CompleteCommand(onced.CompleteRequest{ID: r.ID, Token: granted.Record.Token, Response: declined}))
+		m.at(2 * day)
+		m.want(first, onced.CodeKeyExpired)
+	})
 	inMonth(t, "a decline after an attempt that may have run", func(m *month) {
 		repeatable := first
 		repeatable.OnLapse = onced.Retry
@@ -284,6 +309,8 @@ func TestRememberedRequests(t *testing.T) {
 		})
 		m.at(2 * day)
 		m.want(request("any", "whatever"), onced.CodeKeyExpired)
+		m.importItem(admin.Item{ID: testID("any"), State: onced.StateUnknown})
+		m.want(request("any", "whatever"), onced.CodeOutcomeUnknown)
 		m.want(request("declined", "whatever"), ran)
 		m.want(first, onced.CodeKeyExpired)
 		m.want(second, ran)
@@ -330,6 +357,26 @@ func TestRememberedGuards(t *testing.T) {
 		m.at(2 * day)
 		m.importItem(admin.Item{ID: testID("brief"), State: onced.StateCompleted, Response: created, Subject: first.Subject, Retention: time.Hour})
 		m.at(3 * day)
+		m.want(next, onced.CodeGuardDone)
+	})
+	observed := shipment("t", "observed", "7", false)
+	observed.ObserveGuards = true
+	for _, order := range [][]onced.ID{{first.ID, observed.ID}, {observed.ID, first.ID}} {
+		inMonth(t, "two keys on one day", func(m *month) {
+			m.run(first, created)
+			m.run(observed, created)
+			m.at(2 * day)
+			for _, id := range order {
+				m.want(next, onced.CodeGuardDone)
+				m.apply(fsm.ForgetCommand(onced.ForgetRequest{ID: id}, 0))
+			}
+			m.want(next, ran)
+		})
+	}
+	inMonth(t, "an allow that expects a record", func(m *month) {
+		token := m.run(first, created)
+		m.at(2 * day)
+		m.apply(fsm.AllowCommand(onced.AllowRequest{ID: first.ID, Token: token + 1}))
 		m.want(next, onced.CodeGuardDone)
 	})
 	inMonth(t, "allowed before its end", func(m *month) {
@@ -380,6 +427,18 @@ func TestLimitOfMemory(t *testing.T) {
 	wantFrom(2, 20)
 	m.apply(fsm.LimitMemoryCommand(10))
 	wantFrom(3, 10)
+}
+
+// TestStatusAfterUpgrade has one record that outlives the upgrade. The other requests of its day are not remembered.
+func TestStatusAfterUpgrade(t *testing.T) {
+	m := &month{T: t, table: fsmtest.NewTable(), now: noon, level: admin.MemoryLevel - 1, sweeps: true}
+	m.run(onced.ReserveRequest{ID: testID("k"), Retention: 20 * day}, created)
+	m.level = fsm.Version
+	m.at(19 * day)
+	m.at(21 * day)
+	if got := m.table.Meta().MemoryStatus(); got.Days != 2 || got.Keys != 1 || got.Shortened {
+		t.Errorf("got %+v, want 2 days and 1 key", got)
+	}
 }
 
 func TestImportOfMemos(t *testing.T) {

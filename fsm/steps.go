@@ -274,7 +274,9 @@ func (x executor) listStep(r *request, steps []StepName, outcome Outcome, hasRec
 	}
 	next := *op
 	e := next.edit()
-	e.Standing.RanOutsideSteps = e.Standing.RanOutsideSteps || e.Subject != nil && op.EarlierMayHaveRun && !op.hasSteps()
+	if op.EarlierMayHaveRun && !op.hasSteps() && x.notesDeclines(r.parent.id, op) {
+		e.Standing.RanOutsideSteps = true
+	}
 	e.Steps, e.Worked, next.EarlierMayHaveRun = steps, e.Worked || worked, true
 	if e.Named != nil {
 		next.editNamed().noteStep(r.Reserve, outcome, at < 0)

@@ -211,7 +211,7 @@ func TestCalls(t *testing.T) {
 		{"remembered operations of a guard", &scripted{}, "GET", "/v1/remembered?label_value=A-1&guard=POST+/ship", "", other,
 			admin.MemoryQuery{Tenant: "acme", Value: "A-1", Guard: "POST /ship"}, 200,
 			`{"operations":[{"completed_on":"2024-10-04","guard_digest":"ab","blocks":true}]}`},
-		{"remembered operations of a key", &scripted{}, "GET", "/v1/remembered?key=k&all_tenants=true", "", other, admin.MemoryQuery{AllTenants: true, Key: "k"}, 200, ""},
+		{"remembered operations of a key", &scripted{}, "GET", "/v1/remembered?id=k&all_tenants=true", "", other, admin.MemoryQuery{AllTenants: true, ID: "k"}, 200, ""},
 		{"decisions about another ID", &scripted{}, "GET", "/v1/decisions?id=other", "", other, admin.ListDecisionsRequest{Tenant: "acme", Limit: 100}, 200,
 			`{"decisions":[],"next_cursor":"7"}`},
 		{"decisions of all tenants", &scripted{}, "GET", "/v1/decisions?all_tenants=true", "", other, admin.ListDecisionsRequest{AllTenants: true, Limit: 100}, 200, ""},

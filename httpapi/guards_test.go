@@ -8,8 +8,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
-	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/tokens"
 )
 
 func (s *scripted) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {

@@ -427,10 +427,11 @@ paths:
       operationId: remembered
       tags: [reader]
       summary: Find operations that the cluster remembers after their records have ended (§3.21).
-      description: The call requires either `key` or `label_value`. It fails with `invalid_request` if more than 1,000 operations match.
+      description: The call requires either `id` or `label_value`. It fails with `invalid_request` if more than 1,000 operations match.
       parameters:
-        - {name: key, in: query, description: 'The operations with this key, in any scope.', schema: {type: string, minLength: 1}}
+        - {name: id, in: query, description: 'The operations with this key, or with a key that was derived from this whole ID, in any scope.', schema: {type: string, minLength: 1, maxLength: 4096}}
         - {name: label_value, in: query, description: The operations whose `once_per` had this value., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
+        - {name: label, in: query, description: The name of the label with `label_value`. The default is any label., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
         - {name: guard, in: query, description: The name of that `once_per`. The default is any., schema: {type: string}, example: POST /ship}
         - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
       responses:
@@ -450,6 +451,7 @@ paths:
         stores the change as a decision.
       parameters:
         - {name: label_value, in: query, required: true, description: The value., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
+        - {name: label, in: query, description: The name of the label with `label_value`. The default is any label., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
         - {name: guard, in: query, description: The name of the `once_per`. The default is any., schema: {type: string}, example: POST /ship}
         - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
         - {name: reason, in: query, required: true, description: 'Why, for the audit log.', schema: {type: string, minLength: 1, maxLength: 1024}, example: lost parcel}
@@ -609,7 +611,7 @@ paths:
           gets the later expiration, the longer tombstone, and the item's `request` if it had none.
         - `conflict`: The cluster has another request or result for the key, and keeps that. An `unknown` item conflicts
           with any result.
-        - `expired` or `quota_exceeded`: The item is not stored.
+        - `expired` or `quota_exceeded`: The item is not stored. An expired one can still be remembered (§3.21).
 
         An imported record has the policy `hold`, refuses a `takeover` with `outcome_unknown`, and is not looked up in the
         background. This does not apply to an operation with steps or a name.
@@ -1926,14 +1928,15 @@ components:
       required: [operations]
       properties:
         operations:
-          description: The oldest first.
+          description: The operations.
           type: array
           items:
             type: object
             required: [completed_on, blocks]
             properties:
               completed_on: {type: string, format: date, description: The day in UTC.}
-              guard_digest: {type: string, description: 'Equal for operations with the same tenant, guard, and value. Absent in a search by key.'}
+              key: {type: string, description: The key. Only in a search by `id`.}
+              guard_digest: {type: string, description: 'Equal for operations with the same tenant, guard, and value. Absent in a search by `id`.'}
               blocks: {type: boolean, description: False if an operator had allowed or forgotten the operation before the call.}
     Replays:
       description: |
@@ -2101,8 +2104,8 @@ components:
           description: What the cluster remembers after the end of records (§3.21). Absent below feature level 13.
           required: [since, days, keys, limit]
           properties:
-            since: {type: string, format: date, description: The oldest day whose requests it remembers.}
-            days: {type: integer, format: int32, description: The days from then until today.}
+            since: {type: string, format: date, description: The day from which it remembers all requests.}
+            days: {type: integer, format: int64, description: The days from then until today.}
             keys: {type: integer, format: int64, minimum: 0, description: The remembered keys and values of `once_per`.}
             limit: {type: integer, format: int64, minimum: 0, description: 'The number beyond which the oldest days are forgotten, or 0 until the leader has set it.'}
             shortened: {type: boolean, description: The limit has made the cluster forget days that it would otherwise still remember.}

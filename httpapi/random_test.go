@@ -132,7 +132,7 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 	want := map[string]bool{}
 	for _, o := range d.byID {
 		for status, response := range o.answers {
-			if o.open || o.id == "metrics" || o.id == "events" || o.id == "marker_list" || o.id == "search" || o.id == "history" || o.id == "report" || o.restricted && !strings.Contains(o.path, "{key}") {
+			if o.open || o.id == "metrics" || o.id == "events" || o.id == "marker_list" || o.id == "search" || o.id == "history" || o.id == "remembered" || o.id == "report" || o.restricted && !strings.Contains(o.path, "{key}") {
 				continue // not of a record
 			}
 			codes := d.codes(response)

@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"net/http"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
@@ -12,15 +11,15 @@ import (
 
 // addRemembered adds the endpoints for the operations that the cluster remembers after their records have ended.
 func addRemembered(routes map[string]methods) {
-	query := []string{"label_value", "guard", "all_tenants"}
+	query := []string{"label_value", "label", "guard", "all_tenants"}
 	routes["/v1/remembered"] = methods{
-		"GET":    {name: "remembered", right: tokens.MayReadKeys, params: append(query, "key"), serve: (*call).findRemembered},
+		"GET":    {name: "remembered", right: tokens.MayReadKeys, params: append(query, "id"), serve: (*call).findRemembered},
 		"DELETE": {name: "remembered_allow", right: tokens.MaySettleKeys, params: append(query, "reason"), serve: (*call).allowRemembered},
 	}
 }
 
 func (c *call) memoryQuery() (admin.MemoryQuery, error) {
-	q := admin.MemoryQuery{Key: onced.Key(c.params["key"]), Value: c.params["label_value"], Guard: c.params["guard"]}
+	q := admin.MemoryQuery{ID: c.params["id"], Value: c.params["label_value"], Label: c.params["label"], Guard: c.params["guard"]}
 	var err error
 	q.Tenant, q.AllTenants, err = c.listedTenant()
 	return q, err
@@ -50,7 +49,8 @@ func (c *call) allowRemembered() error {
 	defer cancel()
 	reason := c.params["reason"]
 	operations, err := c.Remembered.AllowRemembered(ctx, q, c.caller.Name, reason)
-	c.audit("allow", err, slog.String("tenant", q.Tenant), slog.String("guard", q.Guard), slog.Int("remembered", len(operations)), slog.String("reason", reason))
+	c.audit("allow", err, slog.String("tenant", q.Tenant), slog.String("guard", q.Guard), slog.String("label", q.Label),
+		slog.Int("remembered", len(operations)), slog.String("reason", reason))
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"marker_list", "GET", "/v1/redis/markers", "", "client gateway operator support"},
 	{"marker_resolve", "POST", "/v1/redis/markers", `{"scope":"s","key":"k","token":1,"outcome":"released","reason":"r"}`, "operator"},
 	{"history", "GET", "/v1/keys/k/history", "", "client gateway operator support"},
-	{"remembered", "GET", "/v1/remembered?key=k", "", "client gateway operator support"},
+	{"remembered", "GET", "/v1/remembered?id=k", "", "client gateway operator support"},
 	{"remembered_allow", "DELETE", "/v1/remembered?label_value=v&reason=r", "", "operator"},
 	{"decisions", "GET", "/v1/decisions", "", "operator support"},
 	{"import", "POST", "/v1/import", `{"items":[{"tenant":"acme","key":"k","state":"unknown"}]}`, "operator"},

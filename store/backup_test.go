@@ -139,7 +139,7 @@ func TestRestoreRefused(t *testing.T) {
 		"a bad decision":    {nil, undecodable("a12345678", "\xff"), "decoding decision"},
 		"a bad cancel":      {nil, undecodable("xt\x00\x00k\x00o", "\xff"), "canceled owner"},
 		"a bad due item":    {nil, undecodable("d1", ""), "due index"},
-		"a later release's": {nil, undecodable("z", ""), "does not know such keys"},
+		"a later release's": {nil, undecodable("~", ""), "does not know such keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := t.TempDir()

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -74,6 +75,8 @@ type Dir struct {
 	work      Work
 
 	segmentSize int64 // of Raft's log
+
+	diskSize atomic.Uint64 // the largest that MemoCapacity has seen
 
 	keysMu sync.Mutex // held while the keys change
 

@@ -122,7 +122,7 @@ func sharedEncodings(t *testing.T) string {
 		tx.PutMeta(meta)
 		memo := stored.Memo{Day: meta.Memory.First, Name: stored.KeyName(key), Value: stored.RequestHash(key, "f", "o~"+strings.Repeat("t", stored.TagLength))}
 		tx.PutMemo(memo, true)
-		tx.PutMemo(memo.GuardMemo(stored.GuardPrefix("l", "t")+stored.GuardSuffix("g")), true)
+		tx.PutMemo(memo.GuardMemo(stored.GuardPrefix("l", "t")+stored.GuardSuffix("g"), "order"), true)
 		tx.PutCancel(key, "o", 0, 5)
 		tx.PutValue(key, nil, filled[fsm.Value]())
 		tx.PutSession("n", filled[fsm.Session](), 0)

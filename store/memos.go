@@ -204,8 +204,10 @@ func (d *Dir) MemoCapacity(backups int) (uint64, error) {
 		return 0, err
 	}
 	capacity := uint64(d.table.opts.filterBytes() / memoCacheBytes)
-	if space.Total != 0 { // Some file systems report no size.
-		onDisk := float64(space.Total) * memoDiskShare / (catchUpCopies + float64(backups)) / memoDiskBytes
+	size := max(space.Total, d.diskSize.Load()) // On ZFS, it shrinks while other datasets grow.
+	d.diskSize.Store(size)
+	if size != 0 { // Some file systems report no size.
+		onDisk := float64(size) * memoDiskShare / (catchUpCopies + float64(backups)) / memoDiskBytes
 		capacity = min(capacity, uint64(onDisk))
 	}
 	return max(capacity, 1), nil

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -263,11 +264,12 @@ func TestRangesFindDifferentMemos(t *testing.T) {
 // diskOfSize reports a size and its free space.
 type diskOfSize struct {
 	vfs.FS
-	total, free uint64
+	total *atomic.Uint64
+	free  uint64
 }
 
 func (d diskOfSize) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	return vfs.DiskUsage{TotalBytes: d.total, AvailBytes: d.free}, nil
+	return vfs.DiskUsage{TotalBytes: d.total.Load(), AvailBytes: d.free}, nil
 }
 
 // TestMemoCapacity checks figures of docs/performance.md.
@@ -286,10 +288,15 @@ func TestMemoCapacity(t *testing.T) {
 		{100 * gb, 9 * gb, 460 * mib, 0, 77},
 		{80 * gb, 9 * gb, 1843 * mib, 0, 285},
 	} {
-		d, err := Open(t.TempDir(), Options{Fatal: noFatal(t), CacheBytes: c.cache, FS: diskOfSize{vfs.Default, c.disk, c.free}})
+		size := new(atomic.Uint64)
+		size.Store(c.disk)
+		d, err := Open(t.TempDir(), Options{Fatal: noFatal(t), CacheBytes: c.cache, FS: diskOfSize{vfs.Default, size, c.free}})
 		must(t, err)
-		if got, err := d.MemoCapacity(c.backups); err != nil || got/1e6 != c.millions {
-			t.Errorf("%+v: got %d, %v", c, got, err)
+		for range 2 {
+			if got, err := d.MemoCapacity(c.backups); err != nil || got/1e6 != c.millions {
+				t.Errorf("%+v, at a reported size of %d: got %d, %v", c, size.Load(), got, err)
+			}
+			size.Store(gb)
 		}
 		mustClose(t, d)
 	}

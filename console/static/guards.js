@@ -6,7 +6,7 @@ import {element, time} from './dom.js';
  * @typedef {{label: string, name: string, across_accounts?: boolean}} Guard
  * @typedef {import('./history.js').KeyRecord & {labels?: Record<string, string>, erased_labels?: Record<string, string>, erased_at?: string,
  *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean, pays?: {label: string, name: string, proof?: boolean},
- *   completed_at?: string, expires_at?: string, tombstone_until?: string, may_run_until?: string,
+ *   step?: object, completed_at?: string, expires_at?: string, tombstone_until?: string, may_run_until?: string,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
  *   route?: string, request?: string, created_at?: string, response?: {status: number}}} Operation
  */
@@ -92,7 +92,7 @@ export function standing(record) {
   const {pays, order_status, blocks, declined, allowed, would_refuse} = record, guard = guardsOf(record)[0] ?? pays;
   /** @type {(title: string, ...rest: unknown[]) => unknown[]} */
   const sentence = (title, ...rest) => [element('strong', {}, title), ' ', rest];
-  if (!guard) return declined ? [sentence('It was declined,', 'so it had no effect.')] : [];
+  if (!guard) return declined ? [sentence('It counts as declined,', record.step ? 'so it had no effect.' : 'so a retry after its retention runs again.')] : [];
   const keys = ['new keys for ', guardedThing(record, guard)];
   const until = hasEnded(record) || record.operation ? '' : record.state === 'unknown' ? ' while its outcome is unknown' : ' while it is running';
   return [

@@ -46,7 +46,7 @@ async function rememberedAnswer(name, {tenant}) {
     const {operations} = await get('remembered', {...query, all_tenants: !tenant || undefined}, tenant).catch(() => ({operations: []}));
     return [...new Set(operations.filter(({blocks}) => blocks).map(({completed_on}) => completed_on))].join(', ');
   };
-  const [asKey, asValue] = await Promise.all([daysOf({key: name}), daysOf({label_value: name})]);
+  const [asKey, asValue] = await Promise.all([daysOf({id: name}), daysOf({label_value: name})]);
   if (!asKey && !asValue) return false;
   return element('section', {class: 'answer expired'}, element('p', {class: 'eyebrow'}, element('code', {}, name)),
     element('h1', {}, asKey ? `A request with this key was completed on ${asKey}` : `An operation for this value was completed on ${asValue}`),

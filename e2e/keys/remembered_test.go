@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // completedEarlier makes the cluster remember that operations were completed three days ago, and returns that day.
@@ -34,7 +35,8 @@ func TestRememberedKey(t *testing.T) {
 	t.Parallel()
 	o := rig.OrdersAt(t, rig.StartNode(t, nil).API, "")
 	first, second := rig.Guarded("acme", "first", "POST /ship", "7"), rig.Guarded("acme", "second", "POST /ship", "8")
-	day := completedEarlier(o, first, second)
+	event := onced.ReserveRequest{ID: onced.ID{Tenant: "acme", Scope: "body:/id", Key: stored.DerivedKey(`"evt_1"`)}}
+	day := completedEarlier(o, first, second, event)
 	o.Want(onced.CodeKeyExpired, first)
 
 	stdout, _, code := rig.Invoke(t, []string{"ONCED_NODES=" + o.API}, "keys", "get", "first", "--tenant=acme")
@@ -43,9 +45,10 @@ func TestRememberedKey(t *testing.T) {
 	if code == rig.ExitDone {
 		t.Error("keys get succeeds without a record")
 	}
-	o.Fail("remembers that a request with it was completed on "+day, "keys", "get", "first")
+	o.Fail("remembers that a request with the key first was completed on "+day, "keys", "get", "first")
+	o.Fail(`with the key '7:"evt_1"' was completed`, "keys", "forget", "evt_1", "--tenant=acme", "--scope=body:/id")
 	o.Fail("once_per refuses new keys for 7", "keys", "get", "7")
-	rig.WantText(t, o.Run("status"), "remembers requests back to "+day+" (3 days) · remembered keys: 4")
+	rig.WantText(t, o.Run("status"), "(0 days) · remembered keys: 5")
 
 	o.Fail("exact --tenant and --scope", "keys", "forget", "first")
 	o.Run("keys", "forget", "first", "--tenant=acme")
@@ -71,6 +74,7 @@ func TestAllowRememberedOrder(t *testing.T) {
 		rig.Guarded("acme", "old", "POST /ship", "3"), rig.Guarded("globex", "theirs", "POST /ship", "5"), rig.Guarded("acme", "ours", "POST /ship", "5"))
 
 	for _, order := range []string{"1", "4"} {
+		o.Fail("no guard fits", "keys", "allow", "--label=customer="+order, "--reason=r")
 		o.Want(onced.CodeGuardDone, next("POST /ship", order))
 		rig.WantText(t, o.Run("keys", "allow", "--label=order="+order, "--reason=r"), "forgotten 1 operation for "+order+", completed on "+day)
 		o.Want("", next("POST /ship", order))
@@ -78,7 +82,7 @@ func TestAllowRememberedOrder(t *testing.T) {
 	}
 
 	o.Fail("add --tenant and --guard", "keys", "allow", "--label=2", "--reason=r")
-	o.Run("keys", "allow", "--label=2", "--guard=POST /ship", "--reason=r")
+	o.Run("keys", "allow", "--label=2", "--guard=post /ship", "--reason=r")
 	o.Fail("add --tenant and --guard", "keys", "allow", "--label=2", "--reason=r") // It must not go on to the refund.
 	o.Want("", next("POST /ship", "2"))
 	o.Want(onced.CodeGuardDone, next("POST /refund", "2"))
@@ -103,7 +107,7 @@ func TestMoveKeepsRememberedKeys(t *testing.T) {
 	t.Parallel()
 	source, target := rig.OrdersAt(t, rig.StartNode(t, nil).API, ""), rig.OrdersAt(t, rig.StartNode(t, nil).API, "")
 	ours, theirs := rig.Guarded("acme", "our-key", "POST /ship", "A-1042"), rig.Guarded("globex", "their-key", "POST /ship", "A-1042")
-	completedEarlier(source, ours, theirs)
+	day := completedEarlier(source, ours, theirs)
 
 	target.Run("import", "jsonl", rig.WriteFile(t, source.Run("export", "-", "--tenant=acme")))
 	target.Want(onced.CodeKeyExpired, ours)
@@ -119,4 +123,6 @@ func TestMoveKeepsRememberedKeys(t *testing.T) {
 	rig.WantText(t, target.Run("import", "jsonl", "--dry-run", rig.WriteFile(t, export)), "hashes of remembered keys")
 	target.Run("import", "jsonl", rig.WriteFile(t, export))
 	target.Want(onced.CodeKeyExpired, theirs)
+	rig.WantText(t, target.Run("status"), "remembers all requests since "+day+" (3 days) · remembered keys: 4")
+	target.Want(onced.CodeInvalidRequest, onced.ReserveRequest{ID: admin.MemoID(stored.Memo{})})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/fingerprint"
 	"github.com/onced/onced/internal/routelist"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file compiles the options labels, once_per, and one_at_a_time (docs/guards.md).
@@ -64,7 +65,7 @@ func (p *Policy) HasOncePer() bool { return p != nil && p.oncePer != onced.Guard
 
 // RemembersRequests reports whether the cluster refuses a completed request after the route's retention (spec §3.21).
 func (p *Policy) RemembersRequests() bool {
-	return p.Tombstone == 0 && p.Retention >= onced.DefaultRetention && !p.HasPays()
+	return stored.IsRemembered(p.GuardLasts(), p.Tombstone) && !p.HasPays()
 }
 
 // GuardLasts returns how long the record of a success blocks other keys at least.

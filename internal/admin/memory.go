@@ -15,7 +15,7 @@ const MemoryLevel = 13
 
 // MemoryStatus describes what a cluster remembers.
 type MemoryStatus struct {
-	Since stored.Day `json:"since"` // the oldest day whose requests it remembers
+	Since stored.Day `json:"since"` // the day from which it remembers all requests
 	Days  int        `json:"days"`  // from then until today
 	Keys  uint64     `json:"keys"`  // including the values of guards
 	Limit uint64     `json:"limit"` // of Keys; 0 until the leader has set it
@@ -34,20 +34,21 @@ func (s *ClusterStatus) explainMemory() []string {
 
 // Memory finds the operations that a cluster remembers after their records have ended. Every error is a *[onced.Problem].
 type Memory interface {
-	// FindRemembered returns the operations of a query, the oldest first.
+	// FindRemembered returns the operations of a query.
 	FindRemembered(ctx context.Context, q MemoryQuery) ([]RememberedOperation, error)
 
 	// AllowRemembered forgets those of a value that block, and returns them as they were. It refuses if the query finds several guards.
 	AllowRemembered(ctx context.Context, q MemoryQuery, who, reason string) ([]RememberedOperation, error)
 }
 
-// MemoryQuery selects remembered operations, either by Key or by Value.
+// MemoryQuery selects remembered operations, either by ID or by Value.
 type MemoryQuery struct {
 	Tenant     string
-	AllTenants bool      // Tenant must be ""
-	Key        onced.Key // in any scope
-	Value      string    // of the label of a once_per
-	Guard      string    // the name of that once_per; "" = any
+	AllTenants bool   // Tenant must be ""
+	ID         string // a key, or the ID that it was derived from, in any scope
+	Value      string // of the label of a once_per
+	Label      string // the name of that label; "" = any
+	Guard      string // the name of that once_per; "" = any
 }
 
 // Validate returns a problem if the query is invalid.
@@ -55,18 +56,19 @@ func (q MemoryQuery) Validate() error {
 	switch {
 	case q.AllTenants != (q.Tenant == ""):
 		return onced.Problemf(onced.CodeInvalidRequest, "expected either a tenant or all tenants")
-	case q.Key == "":
+	case q.ID == "":
 		return onced.CheckLabelValue("", q.Value)
-	case q.Value != "" || q.Guard != "":
-		return onced.Problemf(onced.CodeInvalidRequest, "expected either a key, or a label's value and optionally a guard")
+	case q.Value != "" || q.Label != "" || q.Guard != "":
+		return onced.Problemf(onced.CodeInvalidRequest, "expected either an ID, or a label's value with its filters")
 	}
-	return nil
+	return CheckSearchID(q.ID)
 }
 
 // RememberedOperation is an operation of which the cluster has only hashes.
 type RememberedOperation struct {
 	CompletedOn stored.Day `json:"completed_on"`
-	GuardDigest string     `json:"guard_digest,omitzero"` // is equal for the same tenant, guard, and value; "" in a search by key
+	Key         onced.Key  `json:"key,omitzero"`          // only in a search by ID
+	GuardDigest string     `json:"guard_digest,omitzero"` // is equal for the same tenant, guard, and value; "" in a search by ID
 	Blocks      bool       `json:"blocks"`                // false after an operator has allowed or forgotten it
 }
 

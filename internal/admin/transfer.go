@@ -181,7 +181,7 @@ func (i *Item) Validate() error {
 		return onced.Problemf(onced.CodeInvalidRequest, `"operation" requires a completed or unknown record that is not a step`)
 	case i.Operation != nil && i.Operation.Name != "" && (i.State != onced.StateUnknown || i.Erased):
 		return onced.Problemf(onced.CodeInvalidRequest, `an "operation" with a name requires an unknown record that is not erased`)
-	case IsMemoID(i.ID):
+	case IsMemoID(i.ID) && i.Value == nil:
 		_, err := i.Memos()
 		return err
 	case i.Value == nil:

@@ -169,7 +169,8 @@ func (c *Client) callRemembered(ctx context.Context, method string, q admin.Memo
 		tenant = ""
 	}
 	query := pageQuery(q.AllTenants, 0, "")
-	for name, value := range map[string]string{"key": string(q.Key), "label_value": q.Value, "guard": q.Guard, "reason": reason} {
+	params := map[string]string{"id": q.ID, "label_value": q.Value, "label": q.Label, "guard": q.Guard, "reason": reason}
+	for name, value := range params {
 		if value != "" {
 			query.Set(name, value)
 		}

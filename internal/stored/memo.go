@@ -21,14 +21,11 @@ const dayMs = 24 * 60 * 60 * 1000
 // RememberedDays is for how many days after the day of its completion a request is remembered.
 const RememberedDays = 30
 
-// HasOwnPeriod reports whether a caller has chosen when its keys end, which replaces the memory.
-func HasOwnPeriod(retention, tombstone time.Duration) bool {
-	return tombstone != 0 || retention < 24*time.Hour
-}
-
-// IsRemembered reports whether the periods of a record let the cluster remember it. After a longer retention, it is too old.
+// IsRemembered reports whether the periods of a record let the cluster remember it.
+// With a tombstone or a short retention, its caller has chosen when it ends. After a long retention, it is too old.
 func IsRemembered(retention, tombstone time.Duration) bool {
-	return !HasOwnPeriod(retention, tombstone) && retention < RememberedDays*24*time.Hour
+	const day = dayMs * time.Millisecond
+	return tombstone == 0 && retention >= day && retention < RememberedDays*day
 }
 
 // DayOf returns the day of an instant.
@@ -54,10 +51,10 @@ func (d *Day) UnmarshalText(text []byte) error {
 //
 //	          Name                             Value
 //	a key     k key(6) tenant(3) id(3)         fingerprint(0, 2, or 4) tag(0 or 4)
-//	a guard   g label(6) tenant(6) guard(4)    the name of its key, without the k
+//	a guard   g label(6) tenant(6) guard(4)    for up to four keys: its name without the k, and label name(2)
 //
 // A name begins with what an operator knows, so that a search needs neither the tenant nor the scope.
-// A guard's memo counts only while its day has the memo of that key, so deleting a key's memo also opens its guard.
+// A guard's memo counts only while its day has the memo of one of those keys, so deleting the keys also opens their guard.
 //
 // Among a billion memos, a new key matches a wrong one with a probability below 1 in 10^19. Two requests with the same key
 // and scope, or two guards of one value and tenant, are mistaken for each other once in 4 billion times.
@@ -77,6 +74,10 @@ const (
 	guardLabelEnd  = len(guardMemo) + 6
 	guardTenantEnd = guardLabelEnd + 6
 	guardNameBytes = guardTenantEnd + 4
+
+	labelNameBytes = 2
+	linkBytes      = keyNameBytes - len(keyMemo) + labelNameBytes
+	maxLinks       = 4 // One key is enough to refuse another. Only imports and observed operations add more.
 
 	requestHashBytes = 4 // of a fingerprint, and of a tag
 )
@@ -134,11 +135,15 @@ func (m Memo) IsRequest(hash string) bool {
 	return strings.HasPrefix(fingerprint, remembered)
 }
 
-// Merge returns the value with which m replaces a memo of the same day and name. That of a key stands for both requests.
+// Merge returns the value with which m replaces a memo of the same day and name.
+// It stands for both, and does not depend on their order.
 func (m Memo) Merge(old string) string {
 	switch {
-	case m.IsGuard() || m.Value == old:
-		return m.Value
+	case m.Value == old:
+		return old
+	case m.IsGuard():
+		links := slices.Compact(slices.Sorted(slices.Values(splitLinks(old + m.Value))))
+		return strings.Join(links[:min(len(links), maxLinks)], "")
 	case len(old) >= erasedHashBytes && strings.HasPrefix(m.Value, old[:erasedHashBytes]):
 		return old[:erasedHashBytes]
 	}
@@ -158,32 +163,53 @@ func GuardPrefix(label, tenant string) string {
 // GuardSuffix returns how the name of a guard ends in each tenant. guard is a digest of its name and value.
 func GuardSuffix(guard string) string { return hashParts(guardNameBytes-guardTenantEnd, guard) }
 
-// GuardMemo returns the memo of a guard that the key of m blocks.
-func (m Memo) GuardMemo(name string) Memo { return Memo{m.Day, name, m.Name[len(keyMemo):]} }
+// GuardMemo returns the memo of a guard that the key of m blocks. label is the name of the guard's label.
+func (m Memo) GuardMemo(name, label string) Memo {
+	return Memo{m.Day, name, m.Name[len(keyMemo):] + hashParts(labelNameBytes, label)}
+}
 
 // IsGuard reports whether m is the memo of a guard.
 func (m Memo) IsGuard() bool { return strings.HasPrefix(m.Name, guardMemo) }
 
-// KeyName returns the name of the key that m belongs to.
-func (m Memo) KeyName() string {
-	if m.IsGuard() {
-		return keyMemo + m.Value
+// splitLinks returns the part of a guard's value for each of its keys.
+func splitLinks(value string) (links []string) {
+	for ; len(value) >= linkBytes; value = value[linkBytes:] {
+		links = append(links, value[:linkBytes])
 	}
-	return m.Name
+	return links
+}
+
+// KeyNames returns the names of the keys that m belongs to.
+func (m Memo) KeyNames() (names []string) {
+	if !m.IsGuard() {
+		return []string{m.Name}
+	}
+	for _, link := range splitLinks(m.Value) {
+		names = append(names, keyMemo+link[:linkBytes-labelNameBytes])
+	}
+	return names
+}
+
+// HasLabel reports whether a key of a guard's memo had its value in a label with this name.
+func (m Memo) HasLabel(name string) bool {
+	hash := hashParts(labelNameBytes, name)
+	return slices.ContainsFunc(splitLinks(m.Value), func(link string) bool { return strings.HasSuffix(link, hash) })
 }
 
 // OnlyTenant removes the valid memos of other tenants from a slice. It keeps those of 1 in 16 million others.
 func OnlyTenant(memos []Memo, tenant string) []Memo {
 	hash := tenantHash(tenant)
-	return slices.DeleteFunc(memos, func(m Memo) bool { return m.KeyName()[keyTextEnd:keyTenantEnd] != hash })
+	isOwn := func(name string) bool { return name[keyTextEnd:keyTenantEnd] == hash }
+	return slices.DeleteFunc(memos, func(m Memo) bool { return !slices.ContainsFunc(m.KeyNames(), isOwn) })
 }
 
 // IsValid reports whether the name and the value of m have one of the forms of a Memo.
 func (m Memo) IsValid() bool {
+	size := len(m.Value)
 	if m.IsGuard() {
-		return len(m.Name) == guardNameBytes && len(m.KeyName()) == keyNameBytes
+		return len(m.Name) == guardNameBytes && size > 0 && size <= maxLinks*linkBytes && size%linkBytes == 0
 	}
-	isRequestHash := len(m.Value) <= 2*requestHashBytes && len(m.Value)%erasedHashBytes == 0
+	isRequestHash := size <= 2*requestHashBytes && size%erasedHashBytes == 0
 	return strings.HasPrefix(m.Name, keyMemo) && len(m.Name) == keyNameBytes && isRequestHash
 }
 

@@ -113,6 +113,17 @@ func textsOf(value string) []string {
 	return []string{value, string(quoted)}
 }
 
+// KeysOfID returns the keys that consist of a whole ID in any scope. It splits an ID at no more than a few spaces.
+func KeysOfID(id string) []onced.Key {
+	s := shape{minParts: 1, maxParts: 1}
+	if strings.Count(id, " ") < maxHashedParts {
+		s.maxParts = maxHashedParts
+	}
+	keys := append(NewIDMatcher(id).candidatesFor(s), PlainID(id))
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
 // candidatesFor returns the keys that consist of the whole ID.
 func (m *IDMatcher) candidatesFor(s shape) []onced.Key {
 	keys, ok := m.candidates[s]

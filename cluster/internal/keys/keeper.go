@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/intake"
 )
 
@@ -21,6 +22,9 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 	r = r.WithDefaults()
 	if err := r.Validate(); err != nil {
 		return onced.ReserveResult{}, err
+	}
+	if admin.IsMemoID(r.ID) { // An export could not tell its record from remembered keys.
+		return onced.ReserveResult{}, onced.Problemf(onced.CodeInvalidRequest, "the scope %s is reserved for onced", r.Scope)
 	}
 	var result onced.ReserveResult
 	watched := []onced.ID{r.ID}

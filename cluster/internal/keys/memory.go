@@ -58,7 +58,7 @@ func (k *Calls) FindRemembered(ctx context.Context, q admin.MemoryQuery) ([]admi
 	return operations, err
 }
 
-// findRemembered also returns the memos of the keys that block.
+// findRemembered also returns the memos of the keys that block a value.
 func (k *Calls) findRemembered(ctx context.Context, q admin.MemoryQuery) (_ []admin.RememberedOperation, blocking []stored.Memo, _ error) {
 	if err := q.Validate(); err != nil {
 		return nil, nil, err
@@ -68,33 +68,58 @@ func (k *Calls) findRemembered(ctx context.Context, q admin.MemoryQuery) (_ []ad
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
 		return nil, nil, Unavailable(fmt.Errorf("reading: %w", err))
 	}
-	prefix, selects := fsm.MemoSearch(q)
-	memos, err := k.table.FindMemos(prefix, onced.MaxListLimit+1)
-	if err != nil {
-		return nil, nil, Unavailable(err)
-	}
-	if len(memos) > onced.MaxListLimit {
-		return nil, nil, onced.Problemf(onced.CodeInvalidRequest, "more than %d remembered operations match; name a tenant", onced.MaxListLimit)
+	if q.ID == "" {
+		return k.findRememberedGuards(q)
 	}
 	operations := []admin.RememberedOperation{}
-	for _, m := range memos {
-		if !selects(m) {
+	for _, key := range stored.KeysOfID(q.ID) {
+		memos, err := k.findMemos(stored.KeyPrefix(key, q.Tenant))
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, m := range memos {
+			operations = append(operations, admin.RememberedOperation{CompletedOn: m.Day, Key: key, Blocks: true})
+		}
+	}
+	return operations, nil, nil
+}
+
+func (k *Calls) findRememberedGuards(q admin.MemoryQuery) (_ []admin.RememberedOperation, blocking []stored.Memo, _ error) {
+	prefix, selects := fsm.GuardSearch(q)
+	guards, err := k.findMemos(prefix)
+	if err != nil {
+		return nil, nil, err
+	}
+	operations := []admin.RememberedOperation{}
+	for _, guard := range guards {
+		if !selects(guard) {
 			continue
 		}
-		key, blocks, err := k.table.Memo(m.Day, m.KeyName())
-		if err != nil {
-			return nil, nil, Unavailable(err)
+		for _, name := range guard.KeyNames() {
+			key, blocks, err := k.table.Memo(guard.Day, name)
+			if err != nil {
+				return nil, nil, Unavailable(err)
+			}
+			if blocks {
+				blocking = append(blocking, key)
+			}
+			digest := hex.EncodeToString([]byte(guard.Name))
+			operations = append(operations, admin.RememberedOperation{CompletedOn: guard.Day, GuardDigest: digest, Blocks: blocks})
 		}
-		if blocks {
-			blocking = append(blocking, key)
-		}
-		o := admin.RememberedOperation{CompletedOn: m.Day, Blocks: blocks}
-		if m.IsGuard() {
-			o.GuardDigest = hex.EncodeToString([]byte(m.Name))
-		}
-		operations = append(operations, o)
 	}
 	return operations, blocking, nil
+}
+
+// findMemos returns all memos whose names begin with a prefix, or a problem.
+func (k *Calls) findMemos(prefix string) ([]stored.Memo, error) {
+	memos, err := k.table.FindMemos(prefix, onced.MaxListLimit+1)
+	if err != nil {
+		return nil, Unavailable(err)
+	}
+	if len(memos) > onced.MaxListLimit {
+		return nil, onced.Problemf(onced.CodeInvalidRequest, "more than %d remembered operations match; name a tenant", onced.MaxListLimit)
+	}
+	return memos, nil
 }
 
 // AllowRemembered implements admin.Memory.
@@ -108,13 +133,14 @@ func (k *Calls) AllowRemembered(ctx context.Context, q admin.MemoryQuery, who, r
 	}
 	// Those that no longer block count too. Otherwise, repeating the call for a shipment would allow a refund.
 	if admin.CountGuards(operations) > 1 {
-		return nil, onced.Problemf(onced.CodeInvalidRequest, "several guards or tenants have this value; name the tenant and the guard; nothing was changed")
+		return nil, onced.Problemf(onced.CodeInvalidRequest,
+			"several guards or tenants have this value; name the tenant and the guard; nothing was changed")
 	}
 	operations = slices.DeleteFunc(operations, func(o admin.RememberedOperation) bool { return !o.Blocks })
 	if len(blocking) == 0 {
 		return operations, nil
 	}
-	result, err := k.submit(ctx, fsm.AllowMemosCommand(blocking, who, reason), propose.CallerOwner)
+	result, err := k.submit(ctx, fsm.AllowMemosCommand(blocking, q.Tenant, who, reason), propose.CallerOwner)
 	if err == nil {
 		_, err = fsm.RecordResult(onced.ID{}, result)
 	}

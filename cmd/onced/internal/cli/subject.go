@@ -81,7 +81,9 @@ func PrintSubject(r onced.Record, blockEnd string, row func(name, value string))
 	case onced.OrderFailed:
 		row("payment", "it has failed or was undone, so pays ignores this key")
 	}
-	if r.Declined {
+	if r.Declined && !r.Subject.IsGuarded() && r.Step == nil {
+		row("declined", "yes, so a retry after its retention runs again")
+	} else if r.Declined {
 		row("declined", "yes, so it had no effect and blocks no other key")
 	}
 	if r.Allowed {

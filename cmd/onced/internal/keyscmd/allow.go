@@ -59,7 +59,7 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 		}
 		guards := c.fittingGuards(records, name, value)
 		q := readable(k, c.Tenant)
-		q.Guard, q.Value = c.Guard, value
+		q.Guard, q.Label, q.Value = upperMethod(c.Guard), name, value
 		remembered, err := k.FindRemembered(ctx, q)
 		if err != nil {
 			fmt.Fprintf(a.Stderr, "warning: operations whose records have ended may block too, but the search for them failed: %s\n", cli.ErrorLine(err))
@@ -166,7 +166,7 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 		fmt.Fprintf(w, "\nThe guard %s now ignores %s.\n", cli.Printable(g.name), english.Plural(len(records), "key", ""))
 	}
 	left, err := blockersOf(ctx, k, g)
-	remembered, _ := k.FindRemembered(ctx, g.remembered(k)) // If the cluster cannot search, blockersOf fails too.
+	remembered, _ := k.FindRemembered(ctx, g.remembered(k)) // The change is made, so an error must not fail the command.
 	switch days := blockingDays(remembered); {
 	case err != nil:
 		fmt.Fprintf(a.Stderr, "warning: other keys may still block %s, but the search for them failed: %s\n", g.label, cli.ErrorLine(err))
@@ -176,7 +176,8 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 			fmt.Fprintln(w, keyCommand("get", r.ID, ""))
 		}
 	case len(days) > 0:
-		fmt.Fprintf(w, "A new key for %s is still refused because of an operation that was completed on %s. To allow that too, use --label.\n", g.label, dayList(days))
+		fmt.Fprintf(w, "A new key for %s is still refused because of an operation that was completed on %s. "+
+			"To allow that too, use --label.\n", g.label, dayList(days))
 	case !c.JSON():
 		fmt.Fprintf(w, "A new key for %s can run once%s.\n", g.label, ifPayable(g.members...))
 	}

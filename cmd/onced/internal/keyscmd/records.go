@@ -96,7 +96,8 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 	case r.Unfinished:
 		row("next", unfinishedAdvice(r, h, now))
 	case r.State == onced.StateAbsent && len(h.Remembered) > 0:
-		row("next", "a retry gets key_expired, and does not run; a different request can use the key; to let the same one run again, use onced keys forget")
+		row("next", "a retry gets key_expired, and does not run, unless it sets a tombstone that has ended; "+
+			"a different request can use the key; to let the same one run again, use onced keys forget")
 	default:
 		row("next", nextStep(r, now))
 	}

@@ -29,21 +29,23 @@ func (s *keySearch) isOnlyRemembered(ctx context.Context, k cli.KeyClient) bool 
 	return len(history.Remembered) > 0
 }
 
-// findRemembered notes what the cluster remembers about KEY in any scope, as a key and as the value of a guard.
-func (s *keySearch) findRemembered(ctx context.Context, k cli.KeyClient) {
-	if s.invalid == nil {
-		q := readable(k, "")
-		q.Key = s.exact.Key
-		operations, _ := k.FindRemembered(ctx, q) // It only improves an error.
-		s.rememberedOn = blockingDays(operations)
+// noteRemembered says what the cluster remembers about KEY, as a key in any scope and as the value of a guard.
+func (s *keySearch) noteRemembered(ctx context.Context, k cli.KeyClient) {
+	q := readable(k, "")
+	q.ID = s.Key
+	operations, _ := k.FindRemembered(ctx, q) // It only adds to an error.
+	if len(operations) > 0 {
+		fmt.Fprintf(s.app.Stderr, "note: the cluster remembers that a request with the key %s was completed on %s. "+
+			"It keeps only hashes, so to show or forget it, name this key with its exact --tenant and --scope.\n",
+			cli.ShellQuote(string(operations[0].Key)), dayList(blockingDays(operations)))
 	}
-	noteRemembered(ctx, s.app, k, s.flags.Tenant, s.Key)
+	noteRememberedGuard(ctx, s.app, k, s.flags.Tenant, "", s.Key)
 }
 
-// noteRemembered says if a guard refuses new keys for a value because of operations that no list shows.
-func noteRemembered(ctx context.Context, a *cli.App, k cli.KeyClient, tenant, value string) {
+// noteRememberedGuard says if a guard refuses new keys for a value because of operations that no list shows. label can be "".
+func noteRememberedGuard(ctx context.Context, a *cli.App, k cli.KeyClient, tenant, label, value string) {
 	q := readable(k, tenant)
-	q.Value = value
+	q.Label, q.Value = label, value
 	operations, _ := k.FindRemembered(ctx, q) // The records are useful without it.
 	if days := blockingDays(operations); len(days) > 0 {
 		fmt.Fprintf(a.Stderr, "note: once_per refuses new keys for %s, because it remembers an operation that was completed on %s; "+
@@ -69,6 +71,7 @@ func blockingDays(operations []admin.RememberedOperation) (days []stored.Day) {
 			days = append(days, o.CompletedOn)
 		}
 	}
+	slices.Sort(days)
 	return slices.Compact(days)
 }
 
@@ -91,11 +94,14 @@ func (c *keysAllow) allowRemembered(ctx context.Context, a *cli.App, k cli.KeyCl
 	return len(operations), nil
 }
 
-var errRememberedGuards = cli.Refuse(errors.New("nothing was changed, because several guards or tenants have this value, including ones whose records have ended; " +
-	"add --tenant and --guard, whose name is usually its route, such as 'POST /orders/{}/ship'"))
+var errRememberedGuards = cli.Refuse(errors.New(
+	"nothing was changed, because several guards or tenants have this value, including ones whose records have ended; " +
+		"add --tenant and --guard, whose name is usually its route, such as 'POST /orders/{}/ship'"))
 
 // allowOnlyRemembered is for a value of which no record is left.
-func (c *keysAllow) allowOnlyRemembered(ctx context.Context, a *cli.App, k cli.KeyClient, q admin.MemoryQuery, found []admin.RememberedOperation) error {
+func (c *keysAllow) allowOnlyRemembered(
+	ctx context.Context, a *cli.App, k cli.KeyClient, q admin.MemoryQuery, found []admin.RememberedOperation,
+) error {
 	if admin.CountGuards(found) > 1 {
 		return errRememberedGuards
 	}

@@ -40,8 +40,6 @@ type keySearch struct {
 	more        bool           // there can be more matches
 	elsewhere   bool           // the matches are not in the tenant and scope of the command
 	hashedScope string         // see admin.SearchResult
-
-	rememberedOn []stored.Day // when requests with the key were completed, in any tenant and scope; see findRemembered
 }
 
 // search returns a search for the argument, or an error if it can be neither a key nor an ID.
@@ -157,9 +155,6 @@ func (s *keySearch) only() (onced.ID, bool) {
 func (s *keySearch) notFound(missing error) error {
 	switch {
 	case len(s.matches) > 0:
-	case len(s.rememberedOn) > 0:
-		return fmt.Errorf("%w, but the cluster remembers that a request with it was completed on %s; "+
-			"it keeps only hashes, so onced keys get and onced keys forget need the exact --tenant and --scope", missing, dayList(s.rememberedOn))
 	case s.hashedScope != "":
 		return errors.Join(s.invalid, fmt.Errorf("a record may exist if KEY is only one part of a key: the scope %s has keys that are stored as digests; "+
 			"to find those, pass all parts as KEY, with a space between them", cli.ShellQuote(s.hashedScope)))
@@ -195,7 +190,7 @@ func (s *keySearch) refuseGuess(ctx context.Context, k cli.KeyClient, keep func(
 			return nil
 		}
 	}
-	s.findRemembered(ctx, k)
+	s.noteRemembered(ctx, k)
 	return s.notFound(missing)
 }
 

@@ -27,7 +27,7 @@ var metricSections = []struct {
 }{
 	{"process", `build_info|certificate_.*|finding`, true},
 	{"health", `ready|leader|voters|feature_level.*`, false},
-	{"outcomes", `unknown_(keys|oldest_seconds)|unconfirmed_orders|gap_open|.*_routes`, false},
+	{"outcomes", `unknown_(keys|oldest_seconds)|unconfirmed_orders|remembered_.*|gap_open|.*_routes`, false},
 	{"reports", `(gateway_)?(observed|unmatched)_total`, false},
 	{"gateway", `gateway_.*|suspected_.*`, true},
 	{"reserves", `(executed|replayed|in_progress|conflicts|unknown|rate_limited|quota_exceeded|guard_.*|pending|payment_canceled|unavailable)_total|write_.*`, true},

@@ -396,6 +396,9 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 	if s.Skipped > 0 {
 		fmt.Fprintf(w, "Skipped %s of the entries, because no route protects their requests.\n", n(s.Skipped))
 	}
+	if s.Expired > 0 {
+		defer fmt.Fprintln(w, "An expired entry of the last 30 days can still refuse its retry: see docs/import.md#what-retries-get")
+	}
 	if c.DryRun {
 		fmt.Fprintf(w, "%s read: %s with a result, %s unknown, %s expired, %s failed. This dry run changed nothing.\n",
 			n(s.Read), n(s.Read-s.Unknown-s.Expired-s.Skipped-s.Failed), n(s.Unknown), n(s.Expired), n(s.Failed))

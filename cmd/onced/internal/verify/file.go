@@ -8,6 +8,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/stored"
 )
 
 // File is a valid gateway block.
@@ -93,7 +94,7 @@ func (f File) checkRoute(p *routes.Policy) Check {
 }
 
 // rememberedFor is how long once_per lasts by default (spec §3.21).
-const rememberedFor = 30 * 24 * time.Hour
+const rememberedFor = stored.RememberedDays * 24 * time.Hour
 
 // routeFindings returns the doubts about a route that no request can remove.
 func (f File) routeFindings(p *routes.Policy) (findings []Check) {
