@@ -199,8 +199,9 @@ func TestForgettingADayLeavesOtherFilesAlone(t *testing.T) {
 	if after := filesOfMemos(); len(before) != 3 || !slices.Equal(after, before[1:]) {
 		t.Errorf("the files of memos were %q, and are %q", before, after)
 	}
-	if got := len(exportedMemos(t, table)); got != 2000 {
-		t.Errorf("%d memos are left, want 2,000", got)
+	remember(t, table, today-2, 1000, 1010) // The transaction that writes them also forgets their day.
+	if got := len(exportedMemos(t, table)); got != 1000 {
+		t.Errorf("%d memos are left, want 1,000", got)
 	}
 }
 
