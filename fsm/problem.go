@@ -89,8 +89,9 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		p = onced.Problemf(onced.CodeKeyExpired, "the key was already used, and its response was kept until %s; use a new key only for a new operation",
 			timestamp(record.ExpiresAt))
 	case OutcomeRemembered:
-		p = onced.Problemf(onced.CodeKeyExpired, "the same request was completed with this key on %s, and its response is no longer kept; "+
-			"use a new key only for a new operation; if the key is meant to run again after its retention, set tombstone to 1s", dayOf(r.Row.CompletedAt))
+		p = onced.Problemf(onced.CodeKeyExpired, "the same request was processed with this key on %s, and its response is no longer kept; "+
+			"use a new key only for a new operation; a job that repeats needs the date in its key, or a short retention and a tombstone of 1s",
+			dayOf(r.Row.CompletedAt))
 	case OutcomeStaleToken:
 		p = onced.Problemf(onced.CodeStaleToken, "the caller no longer holds the reservation, or it reused an owner; an earlier copy of this call may have taken effect")
 	case OutcomeAlreadyCompleted:

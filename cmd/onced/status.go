@@ -283,7 +283,7 @@ func (r *statusReport) printMemory(w io.Writer) {
 	if m == nil {
 		return
 	}
-	fmt.Fprintf(w, "\nremembers all requests since %s (%s) · remembered keys: %s",
+	fmt.Fprintf(w, "\nremembers requests since %s (%s) · remembered keys: %s",
 		m.Since, english.Plural(m.Days, "day", ""), terminal.Thousands(int(m.Keys)))
 	if m.Limit != 0 {
 		fmt.Fprintf(w, " of at most %s", terminal.Thousands(int(m.Limit)))

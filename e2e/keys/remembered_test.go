@@ -47,7 +47,7 @@ func TestRememberedKey(t *testing.T) {
 	}
 	o.Fail("remembers that a request with the key first was completed on "+day, "keys", "get", "first")
 	o.Fail(`with the key '7:"evt_1"' was completed`, "keys", "forget", "evt_1", "--tenant=acme", "--scope=body:/id")
-	o.Fail("once_per refuses new keys for 7", "keys", "get", "7")
+	o.Fail("onced keys allow --reason=TEXT --label=", "keys", "get", "7")
 	rig.WantText(t, o.Run("status"), "(0 days) · remembered keys: 5")
 
 	o.Fail("exact --tenant and --scope", "keys", "forget", "first")
@@ -81,14 +81,14 @@ func TestAllowRememberedOrder(t *testing.T) {
 		rig.WantText(t, o.Run("keys", "allow", "--label=order="+order, "--reason=r"), "Nothing was changed")
 	}
 
-	o.Fail("add --tenant and --guard", "keys", "allow", "--label=2", "--reason=r")
+	o.Fail("name both --tenant and --guard", "keys", "allow", "--label=2", "--reason=r")
 	o.Run("keys", "allow", "--label=2", "--guard=post /ship", "--reason=r")
-	o.Fail("add --tenant and --guard", "keys", "allow", "--label=2", "--reason=r") // It must not go on to the refund.
+	o.Fail("name both --tenant and --guard", "keys", "allow", "--label=2", "--reason=r") // It must not go on to the refund.
 	o.Want("", next("POST /ship", "2"))
 	o.Want(onced.CodeGuardDone, next("POST /refund", "2"))
 
 	o.Finish(rig.Guarded("acme", "live", "POST /refund", "3"), http.StatusCreated)
-	o.Fail("add --tenant and --guard", "keys", "allow", "--label=3", "--reason=r")
+	o.Fail("name both --tenant and --guard", "keys", "allow", "--label=3", "--reason=r")
 	o.Want(onced.CodeGuardDone, next("POST /refund", "3"))
 	observed := rig.Guarded("acme", "observed", "POST /ship", "3")
 	observed.ObserveGuards = true
@@ -97,7 +97,7 @@ func TestAllowRememberedOrder(t *testing.T) {
 	o.Run("keys", "allow", "--label=3", "--guard=POST /ship", "--reason=r")
 	o.Want("", next("POST /ship", "3"))
 
-	o.Fail("add --tenant and --guard", "keys", "allow", "--label=5", "--reason=r")
+	o.Fail("name both --tenant and --guard", "keys", "allow", "--label=5", "--reason=r")
 	o.Run("keys", "allow", "--label=5", "--tenant=acme", "--reason=r")
 	o.Want("", next("POST /ship", "5"))
 	o.Want(onced.CodeGuardDone, rig.Guarded("globex", "next", "POST /ship", "5"))
@@ -123,6 +123,6 @@ func TestMoveKeepsRememberedKeys(t *testing.T) {
 	rig.WantText(t, target.Run("import", "jsonl", "--dry-run", rig.WriteFile(t, export)), "hashes of remembered keys")
 	target.Run("import", "jsonl", rig.WriteFile(t, export))
 	target.Want(onced.CodeKeyExpired, theirs)
-	rig.WantText(t, target.Run("status"), "remembers all requests since "+day+" (3 days) · remembered keys: 4")
+	rig.WantText(t, target.Run("status"), "remembers requests since "+day+" (3 days) · remembered keys: 4")
 	target.Want(onced.CodeInvalidRequest, onced.ReserveRequest{ID: admin.MemoID(stored.Memo{})})
 }

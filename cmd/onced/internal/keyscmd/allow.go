@@ -28,7 +28,7 @@ type keysAllow struct {
 // Help returns the details for --help.
 func (*keysAllow) Help() string {
 	return "The guard then ignores these completed keys, so one more operation can succeed, such as a second payment for an order. " +
-		"Their retries still receive the stored responses, but the cluster does not remember them after that. This cannot be undone."
+		"Their retries receive the stored responses until the retention ends. After that, such a retry can run again too. This cannot be undone."
 }
 
 // Run makes a guard ignore one record, or all that block a value.
@@ -69,6 +69,9 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 		}
 		g, err := c.chooseGuard(a, guards, records, name, value)
 		if err != nil {
+			if len(remembered) > 0 {
+				fmt.Fprintln(a.Stderr, cli.ShellComment("other guards or tenants may have the value in operations whose records have ended"))
+			}
 			return err
 		}
 		blockers := g.blockers()
@@ -84,7 +87,6 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 			return err
 		}
 		if len(own) < len(remembered) {
-			c.printChoices(a, guards)
 			return errRememberedGuards
 		}
 		if len(blockers) == 0 {
@@ -208,12 +210,8 @@ func (c *keysAllow) chooseGuard(a *cli.App, guards []*guardUse, records []onced.
 		(c.Guard != "" || guards[0].once || slices.ContainsFunc(guards[0].members, isOpen)): // An open key must be settled first.
 		return guards[0], nil
 	}
-	c.printChoices(a, guards)
-	return nil, cli.Refuse(errors.New("nothing was changed, because the label alone does not say which guard and tenant you mean; add --tenant and --guard as in a line above"))
-}
-
-func (c *keysAllow) printChoices(a *cli.App, guards []*guardUse) {
 	for _, g := range guards[:min(len(guards), maxMatches)] {
 		fmt.Fprintf(a.Stderr, "--tenant=%s --guard=%s  %s\n", cli.ShellQuote(g.members[0].Tenant), cli.ShellQuote(g.name), cli.ShellComment(g.describe()))
 	}
+	return nil, cli.Refuse(errors.New("nothing was changed, because the label alone does not say which guard and tenant you mean; add --tenant and --guard as in a line above"))
 }

@@ -48,8 +48,12 @@ func noteRememberedGuard(ctx context.Context, a *cli.App, k cli.KeyClient, tenan
 	q.Label, q.Value = label, value
 	operations, _ := k.FindRemembered(ctx, q) // The records are useful without it.
 	if days := blockingDays(operations); len(days) > 0 {
-		fmt.Fprintf(a.Stderr, "note: once_per refuses new keys for %s, because it remembers an operation that was completed on %s; "+
-			"to let another one run, use onced keys allow --label\n", cli.Printable(value), dayList(days))
+		command := "onced keys allow --reason=TEXT --label=" + cli.ShellQuote(label+"="+value)
+		if tenant != "" {
+			command += " --tenant=" + cli.ShellQuote(tenant)
+		}
+		fmt.Fprintf(a.Stderr, "note: once_per refuses new keys for %s because of operations whose records have ended, completed on %s; "+
+			"to let another one run: %s\n", cli.Printable(value), dayList(days), command)
 	}
 }
 
@@ -96,7 +100,7 @@ func (c *keysAllow) allowRemembered(ctx context.Context, a *cli.App, k cli.KeyCl
 
 var errRememberedGuards = cli.Refuse(errors.New(
 	"nothing was changed, because several guards or tenants have this value, including ones whose records have ended; " +
-		"add --tenant and --guard, whose name is usually its route, such as 'POST /orders/{}/ship'"))
+		"name both --tenant and --guard; the guard has the name that your settings or code give it, or else its route, as in 'POST /orders/{}/ship'"))
 
 // allowOnlyRemembered is for a value of which no record is left.
 func (c *keysAllow) allowOnlyRemembered(
