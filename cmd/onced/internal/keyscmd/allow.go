@@ -28,7 +28,7 @@ type keysAllow struct {
 // Help returns the details for --help.
 func (*keysAllow) Help() string {
 	return "The guard then ignores these completed keys, so one more operation can succeed, such as a second payment for an order. " +
-		"Their retries still receive the stored responses, but the cluster does not remember them after that. This cannot be undone."
+		"Their retries receive the stored responses until the retention ends. After that, such a retry can run again too. This cannot be undone."
 }
 
 // Run makes a guard ignore one record, or all that block a value.
@@ -59,7 +59,7 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 		}
 		guards := c.fittingGuards(records, name, value)
 		q := readable(k, c.Tenant)
-		q.Guard, q.Value = c.Guard, value
+		q.Guard, q.Label, q.Value = upperMethod(c.Guard), name, value
 		remembered, err := k.FindRemembered(ctx, q)
 		if err != nil {
 			fmt.Fprintf(a.Stderr, "warning: operations whose records have ended may block too, but the search for them failed: %s\n", cli.ErrorLine(err))
@@ -69,6 +69,9 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 		}
 		g, err := c.chooseGuard(a, guards, records, name, value)
 		if err != nil {
+			if len(remembered) > 0 {
+				fmt.Fprintln(a.Stderr, cli.ShellComment("other guards or tenants may have the value in operations whose records have ended"))
+			}
 			return err
 		}
 		blockers := g.blockers()
@@ -84,7 +87,6 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 			return err
 		}
 		if len(own) < len(remembered) {
-			c.printChoices(a, guards)
 			return errRememberedGuards
 		}
 		if len(blockers) == 0 {
@@ -166,7 +168,7 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 		fmt.Fprintf(w, "\nThe guard %s now ignores %s.\n", cli.Printable(g.name), english.Plural(len(records), "key", ""))
 	}
 	left, err := blockersOf(ctx, k, g)
-	remembered, _ := k.FindRemembered(ctx, g.remembered(k)) // If the cluster cannot search, blockersOf fails too.
+	remembered, _ := k.FindRemembered(ctx, g.remembered(k)) // The change is made, so an error must not fail the command.
 	switch days := blockingDays(remembered); {
 	case err != nil:
 		fmt.Fprintf(a.Stderr, "warning: other keys may still block %s, but the search for them failed: %s\n", g.label, cli.ErrorLine(err))
@@ -176,7 +178,8 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 			fmt.Fprintln(w, keyCommand("get", r.ID, ""))
 		}
 	case len(days) > 0:
-		fmt.Fprintf(w, "A new key for %s is still refused because of an operation that was completed on %s. To allow that too, use --label.\n", g.label, dayList(days))
+		fmt.Fprintf(w, "A new key for %s is still refused because of an operation that was completed on %s. "+
+			"To allow that too, use --label.\n", g.label, dayList(days))
 	case !c.JSON():
 		fmt.Fprintf(w, "A new key for %s can run once%s.\n", g.label, ifPayable(g.members...))
 	}
@@ -207,12 +210,8 @@ func (c *keysAllow) chooseGuard(a *cli.App, guards []*guardUse, records []onced.
 		(c.Guard != "" || guards[0].once || slices.ContainsFunc(guards[0].members, isOpen)): // An open key must be settled first.
 		return guards[0], nil
 	}
-	c.printChoices(a, guards)
-	return nil, cli.Refuse(errors.New("nothing was changed, because the label alone does not say which guard and tenant you mean; add --tenant and --guard as in a line above"))
-}
-
-func (c *keysAllow) printChoices(a *cli.App, guards []*guardUse) {
 	for _, g := range guards[:min(len(guards), maxMatches)] {
 		fmt.Fprintf(a.Stderr, "--tenant=%s --guard=%s  %s\n", cli.ShellQuote(g.members[0].Tenant), cli.ShellQuote(g.name), cli.ShellComment(g.describe()))
 	}
+	return nil, cli.Refuse(errors.New("nothing was changed, because the label alone does not say which guard and tenant you mean; add --tenant and --guard as in a line above"))
 }
