@@ -170,8 +170,8 @@ var bugs = []bug{{
 	file: "fsm/memory.go", old: "dayOf(now)-stored.RememberedDays,", new: "dayOf(now)-stored.RememberedDays+1,",
 	scenario: "late retry", broken: "although it has room for it",
 }, {
-	name: "the memory refuses a caller with its own period",
-	file: "fsm/remember.go", old: "if stored.HasOwnPeriod(duration(r.RetentionMs), duration(r.TombstoneMs)) {", new: "if false {",
+	name: "the memory refuses a caller with its own tombstone",
+	file: "fsm/remember.go", old: "if r.TombstoneMs != 0 {", new: "if false {",
 	scenario: "late periods", broken: wrongDecision(keyExpired, runs),
 }, {
 	name: "the memory misses an ended member of a guard",

@@ -84,8 +84,7 @@ var months = []Late{
 		{account: "bob", key: "A", payload: "X", oncePer: true, across: true},
 		{account: "bob", key: "B", payload: "X", oncePer: true},
 	}},
-	// This scenario has no operator. A guard remembers one key for each day, so forgetting that key also frees it of the other.
-	{Name: "late observer", Runs: 2, Requests: []lateRequest{
+	{Name: "late observer", Runs: 2, Actions: 1, Requests: []lateRequest{
 		{account: "ann", key: "A", payload: "X", oncePer: true},
 		{account: "ann", key: "B", payload: "X", oncePer: true, observes: true},
 	}},

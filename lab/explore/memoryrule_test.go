@@ -95,9 +95,8 @@ func (r *rule) keeps(day int) bool { return r.today() <= day+30 && day >= r.firs
 
 // recalls reports whether a remembered operation can refuse the request.
 func (r *rule) recalls(q lateRequest, o *pastOperation) bool {
-	hasOwnPeriod := q.tombstone != 0 || q.retention < day
 	age := r.now - time.Duration(o.day())*day
-	if hasOwnPeriod && age >= q.retention+q.tombstone {
+	if q.tombstone != 0 && age >= q.retention+q.tombstone {
 		return false
 	}
 	return r.remembers(o)
