@@ -13,7 +13,6 @@ import (
 
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/bench/clients"
-	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
 )
 
@@ -23,37 +22,43 @@ type node struct {
 	cluster *harness.Cluster
 }
 
-// cacheBytes returns the cache_size that docs/performance.md advises.
-func cacheBytes(keys int) int64 { return (512<<20 + 12*int64(keys)) * 45 / 100 }
-
-// newNode returns a stopped node in a directory below o.Dir. It fills the table, unless an earlier run has done so.
-func (o Options) newNode(ctx context.Context, name string, h history) (*node, error) {
+// configureNode returns a stopped node in a directory below o.Dir. It creates no files.
+func (o Options) configureNode(name string, c content) (*node, error) {
 	dir := filepath.Join(o.Dir, name)
 	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: o.Binary, Dir: dir, Count: 1, Configure: func(n *harness.Node) {
-		n.Settings["cache_size"] = fmt.Sprintf("%dMiB", cacheBytes(h.keys)>>20)
+		n.Settings["cache_size"] = fmt.Sprintf("%dMiB", c.cacheBytes()>>20)
 	}})
 	if err != nil {
 		return nil, err
 	}
-	n := &node{cluster.Nodes[0], cluster}
+	return &node{cluster.Nodes[0], cluster}, nil
+}
+
+// newNode is like configureNode, but fills the table, unless an earlier run has done so.
+func (o Options) newNode(ctx context.Context, name string, c content) (*node, error) {
+	n, err := o.configureNode(name, c)
+	if err != nil {
+		return nil, err
+	}
+	dir := filepath.Dir(n.Data)
 	if _, err := os.Stat(n.Data); !errors.Is(err, fs.ErrNotExist) {
 		fmt.Fprintf(o.Progress, "using the table in %s; remove it if its fill was killed\n", dir)
 		return n, err
 	}
-	fmt.Fprintf(o.Progress, "  filling %s with %s keys\n", dir, report.Number(float64(h.keys)))
-	if err := h.fill(ctx, n.Node, o.Progress); err != nil {
+	fmt.Fprintf(o.Progress, "  filling %s with %s\n", dir, c)
+	if err := fill(ctx, n.Node, c, o.Progress); err != nil {
 		return nil, errors.Join(err, n.remove())
 	}
 	return n, nil
 }
 
 // newSmallNode is like newNode, but always fills a new table.
-func (o Options) newSmallNode(ctx context.Context, h history) (*node, error) {
+func (o Options) newSmallNode(ctx context.Context, c content) (*node, error) {
 	const name = "small"
 	if err := os.RemoveAll(filepath.Join(o.Dir, name)); err != nil {
 		return nil, err
 	}
-	return o.newNode(ctx, name, h)
+	return o.newNode(ctx, name, c)
 }
 
 // start starts the node, and returns the time until it has served a pair.
