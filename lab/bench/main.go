@@ -2,6 +2,7 @@
 // NATS, Redis, and PostgreSQL. Start it with lab/bench/run. docs/internals/benchmark.md describes the
 // method. With the argument apps, it measures what protection costs an application. With overload,
 // it measures a cluster that receives more than it can handle. With month, it measures a large table.
+// With remembered, it measures a table that remembers a month of requests.
 //
 // The systems run one at a time and take turns, so that other load on the machine affects all of
 // them equally.
@@ -43,6 +44,8 @@ func main() {
 		err = runOverload(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == "month":
 		err = runMonth(ctx, os.Args[2:])
+	case len(os.Args) > 1 && os.Args[1] == "remembered":
+		err = runRemembered(ctx, os.Args[2:])
 	default:
 		err = run(ctx, os.Args[1:])
 	}

@@ -125,6 +125,15 @@ func (k Keys) Replay(c *Client, i int) error {
 	return err
 }
 
+// Remembered reserves key i, whose record must have ended, and verifies that it is refused with key_expired.
+func (k Keys) Remembered(c *Client, i int) error {
+	raw, err := c.call(k.Key(i), "reserve", k.appendReserve(c.begin("{"), i, ""), fasthttp.StatusConflict)
+	if err == nil && !bytes.Contains(raw, []byte(onced.CodeKeyExpired)) {
+		err = fmt.Errorf("%s was refused for another reason: %.200s", k.Key(i), raw)
+	}
+	return err
+}
+
 // Reuse reserves key i for another request, which succeeds only after the key has expired.
 func (k Keys) Reuse(c *Client, i int) error {
 	_, err := c.call(k.Key(i), "reserve", c.begin(`{"fingerprint":"another"`), fasthttp.StatusCreated)

@@ -1,4 +1,5 @@
-// Package month measures one node that has a month of keys. docs/internals/benchmark.md describes the method.
+// Package month measures one node that has a month of keys, as records or as remembered requests.
+// docs/internals/benchmark.md describes the method.
 package month
 
 import (
@@ -24,7 +25,8 @@ type Options struct {
 	Keys     int
 	Steps    []string
 	Duration time.Duration // of each load that is not counted in keys
-	Rate     float64       // pairs per second during a backup, a purge, and a copy
+	Rate     float64       // pairs per second during a backup, a purge, a copy, and midnight
+	WarmUp   time.Duration // in which a node with remembered keys must build its filters
 	Disks    *disks.Pool   // for the node that receives the copy
 	Progress io.Writer
 }
