@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -88,6 +89,18 @@ func (m *rememberedRun) start(ctx context.Context) (err error) {
 	if m.large, err = m.copyAt(m.original, m.memory, sweepStart.Add(-6*time.Hour)); err != nil {
 		return err
 	}
+	if _, err := m.large.start(ctx); err != nil {
+		return err
+	}
+	if err := m.large.awaitWork(ctx, searchOrders); err != nil {
+		return err
+	}
+	if err := m.large.cluster.Stop(); err != nil {
+		return err
+	}
+	if err := m.large.dropPageCache(); err != nil {
+		return err
+	}
 	began := time.Now()
 	took, err := m.large.start(ctx)
 	if err != nil {
@@ -101,7 +114,7 @@ func (m *rememberedRun) start(ctx context.Context) (err error) {
 		watching.Go(func() {
 			defer stop()
 			if watchErr = harness.Sleep(building, pollInterval); watchErr == nil { // Even a small table gets some pairs.
-				watchErr = m.large.awaitFilters(building)
+				watchErr = m.large.awaitWork(building, buildMemoFilters, buildKeyFilter)
 			}
 		})
 		result, err = singly.send(building, m.large, harness.LoadOptions{Duration: day})
@@ -315,7 +328,7 @@ func (m *rememberedRun) warmUp(ctx context.Context, until time.Time, nodes ...*n
 		}
 	}
 	for _, n := range nodes {
-		if err := n.awaitFilters(ctx); err != nil {
+		if err := n.awaitWork(ctx, buildMemoFilters, buildKeyFilter, searchOrders); err != nil {
 			return err
 		}
 		now, err := n.clock(ctx)
@@ -331,8 +344,18 @@ func (m *rememberedRun) warmUp(ctx context.Context, until time.Time, nodes ...*n
 	return nodes[0].awaitClock(ctx, until)
 }
 
-// awaitFilters waits until no goroutine of the node builds a filter. The node must have had a write.
-func (n *node) awaitFilters(ctx context.Context) error {
+// The functions of package store that run in the background after a start. No metric shows them.
+const (
+	buildMemoFilters = "buildMemoFilters"
+	buildKeyFilter   = "rebuildFilter"
+	searchOrders     = "scanUnconfirmed" // reads all rows, but only at the first start of a copy
+)
+
+// awaitWork waits until no goroutine of the node is in one of the functions. The node must have had a write.
+func (n *node) awaitWork(ctx context.Context, functions ...string) error {
+	if _, err := n.Metrics(ctx); err != nil { // That begins searchOrders.
+		return err
+	}
 	for {
 		var stacks strings.Builder
 		err := n.Do(ctx, http.DefaultClient, http.MethodGet, "/debug/pprof/goroutine", http.StatusOK, func(body io.Reader) error {
@@ -345,7 +368,8 @@ func (n *node) awaitFilters(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !strings.Contains(stacks.String(), "buildMemoFilters") && !strings.Contains(stacks.String(), "rebuildFilter") {
+		isRunning := func(function string) bool { return strings.Contains(stacks.String(), function) }
+		if !slices.ContainsFunc(functions, isRunning) {
 			return nil
 		}
 		if err := harness.Sleep(ctx, 5*pollInterval); err != nil {
