@@ -188,8 +188,8 @@ func (t *Table) FindMemos(prefix string, limit int) (memos []stored.Memo, _ erro
 }
 
 const (
-	// memoDiskBytes is what a memo takes on disk, at most. That of a key takes less, and that of a guard more, but has a key's beside it.
-	memoDiskBytes = 28
+	// memoDiskBytes is about what a memo takes on disk. That of a key takes less, and that of a guard more, but has a key's beside it.
+	memoDiskBytes = 32
 	// memoDiskShare is the part of the disk for the memos and their copies. The rest is for records.
 	memoDiskShare = 0.25
 	// catchUpCopies is how often the table must fit on the disk, so that a node can catch up.

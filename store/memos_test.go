@@ -283,11 +283,11 @@ func TestMemoCapacity(t *testing.T) {
 		backups    int
 		millions   uint64
 	}{
-		{10 * gb, 9 * gb, 460 * mib, 0, 35},
-		{10 * gb, 1 * gb, 460 * mib, 0, 35},
-		{10 * gb, 9 * gb, 460 * mib, 25, 3},
+		{10 * gb, 9 * gb, 460 * mib, 0, 31},
+		{10 * gb, 1 * gb, 460 * mib, 0, 31},
+		{10 * gb, 9 * gb, 460 * mib, 25, 2},
 		{100 * gb, 9 * gb, 460 * mib, 0, 77},
-		{80 * gb, 9 * gb, 1843 * mib, 0, 285},
+		{90 * gb, 9 * gb, 1800 * mib, 0, 281},
 	} {
 		size := new(atomic.Uint64)
 		size.Store(c.disk)

@@ -260,7 +260,7 @@ func fileEnd(start []byte, now int64) []byte {
 	return spaceEnd(space)
 }
 
-// mover takes flushed files of rows in the order of time out of L0, one by one. Pebble moves a single file without
+// mover takes flushed files of rows in the order of time, and of imported memos, out of L0, one by one. Pebble moves a single file without
 // rewriting it, but it would take many at once, and so write every response a second time.
 //
 // The mover changes no content. Whatever it skips is left to Pebble's own compactions.
@@ -308,11 +308,13 @@ func (m *mover) start(d *db, minBytes uint64) {
 	})
 }
 
-// move moves a file out of L0 if its rows are due in the future, and no other file overlaps it.
+// move moves a file out of L0 if it has memos or rows that are due in the future, and no other file overlaps it.
+// Imported memos would otherwise stay in L0, where their number alone would start a compaction after each flush.
 func (d *db) move(ctx context.Context, file pebble.TableInfo) {
 	first, last := file.Smallest.UserKey, file.Largest.UserKey
 	inOrder := len(first) >= timeKeyBytes && (first[0] == spaceDue || first[0] == spaceResponse)
-	if !inOrder || decodeTime(first) <= d.clock.Load() {
+	isDueLater := inOrder && decodeTime(first) > d.clock.Load()
+	if !isDueLater && !isMemoKey(first) {
 		return
 	}
 	size, err := d.EstimateDiskUsage(first, last)
