@@ -15,7 +15,7 @@ func parseRemembered(args []string) (*monthCommand, error) {
 	f.IntVar(&c.Keys, "keys", 100_000_000, "number of remembered keys in 29 days; each needs about 130 bytes of disk space")
 	f.DurationVar(&c.Duration, "duration", 40*time.Second, "duration of the windows before and across midnight")
 	f.Float64Var(&c.Rate, "rate", 1000, "pairs per second in those windows")
-	f.DurationVar(&c.WarmUp, "warm-up", 100*time.Second, "time in which a node must build its filters")
+	f.DurationVar(&c.WarmUp, "warm-up", 150*time.Second, "time in which a node must build its filters")
 	if err := c.parse(f, args, month.RememberedSteps); err != nil {
 		return nil, err
 	}
