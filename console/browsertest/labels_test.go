@@ -216,7 +216,7 @@ func TestAllowAnother(t *testing.T) {
 	user.lookUp("A-1042")
 	user.waitTexts("tbody th a", "pay-z", "pay-m", "pay-a", "refund")
 	user.click("tbody a", "pay-m")
-	user.waitText(".standing", "It blocks new keys for order A-1042. The block ends at ")
+	user.waitText(".standing", "It blocks new keys for order A-1042. The block ends after 20")
 	user.waitTexts(".answer button", "Copy link")
 
 	b.signIn(c.URLs()[0], c.operator)
