@@ -16,7 +16,7 @@ import (
 
 const memoryLimitInterval = 10 * time.Second
 
-// limitMemory runs on the leader.
+// limitMemory keeps the limit up to date while this node is the leader.
 func (n *Node) limitMemory(ctx context.Context) {
 	for pause := levelInterval; sleep(ctx, pause); {
 		memory := n.table.Meta().Memory

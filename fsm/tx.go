@@ -86,7 +86,7 @@ type Tx interface {
 	PutSession(name string, s *Session, lane int)
 	// PutDecision stores a decision, which is due at item.At. nil deletes it. The table also updates its index by ID.
 	PutDecision(item DueItem, d *admin.Decision)
-	// PutMemo stores a memo, or deletes it unless it exists.
+	// PutMemo stores a memo if exists is true, and otherwise deletes it.
 	PutMemo(m stored.Memo, exists bool)
 	// PutCounts replaces the tenant's counts.
 	PutCounts(tenant string, c Counts)

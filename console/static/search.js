@@ -40,7 +40,7 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
     matchList(matches), matches.length >= maxMatches && mayBeMore());
 }
 
-// rememberedAnswer describes the operations with a key or a guard's value whose records have ended. It returns false if there are none.
+// rememberedAnswer returns the page for a name that the cluster remembers as a key or as a guard's value. Otherwise, it returns false.
 async function rememberedAnswer(name, {tenant}) {
   const daysOf = async query => {
     const {operations} = await get('remembered', {...query, all_tenants: !tenant || undefined}, tenant).catch(() => ({operations: []}));

@@ -47,7 +47,7 @@ const (
 	erasedHashBytes = 2
 )
 
-// fingerprintHash returns a short hash of a fingerprint. That of its ErasedFingerprint is a prefix of it.
+// fingerprintHash returns a short hash of a fingerprint. For an ErasedFingerprint, it returns the first bytes of the original's hash.
 func fingerprintHash(id onced.ID, fingerprint string) string {
 	if strings.HasPrefix(fingerprint, erasedPrefix) && erasedFingerprint.MatchString(fingerprint) {
 		hash, _ := hex.DecodeString(fingerprint[len(erasedPrefix):]) // The pattern has checked it.

@@ -71,7 +71,7 @@
 // An oracle that follows the specification decides each reserve too. Instead of faults, the numbers of runs and of an
 // operator's actions are limited. These are the invariants:
 //
-//   - A request runs exactly if the specification says so, and otherwise gets the refusal or the replay that it prescribes.
+//   - Each request runs, is refused, or is replayed as the specification prescribes.
 //   - The cluster forgets a day only if it is too old or exceeds the limit, and never remembers it again.
 //   - Once the sweeper has caught up, the cluster remembers no more than its limit.
 //

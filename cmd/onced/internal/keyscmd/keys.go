@@ -140,8 +140,9 @@ func (c *keysGet) show(ctx context.Context, a *cli.App, k cli.KeyClient, id once
 	if (err == nil || missing) && !c.Stale {
 		history, _ = fullHistory(ctx, k, id) // The record is useful without it.
 	}
+	hasPast := len(history.Decisions)+len(history.Attempts)+len(history.Remembered) > 0
 	switch {
-	case missing && len(history.Decisions)+len(history.Attempts)+len(history.Remembered) > 0: // The record was released or deleted, or has expired.
+	case missing && hasPast: // The record was released or deleted, or has expired.
 		return true, errors.Join(printRecord(a, &c.ClusterFlags, onced.Record{ID: c.withTenant(a, id), Step: history.Step}, history), err)
 	case missing:
 		return false, err

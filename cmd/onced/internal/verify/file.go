@@ -129,8 +129,7 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 			fix("set retention to more than any client retries, at least %s", retries))
 	}
 	lasts := p.GuardLasts().Truncate(time.Second)
-	isRemembered := p.RemembersRequests() && lasts >= onced.DefaultRetention
-	if p.HasOncePer() && !p.HasPays() && !isRemembered && lasts < rememberedFor {
+	if p.HasOncePer() && !p.HasPays() && !p.RemembersRequests() && lasts < rememberedFor {
 		findings = append(findings, result(Note, "after %s, a new key can run for the same value again", lasts).fix("set tombstone, such as 90d"))
 	}
 	if r.Key == "optional" && !p.HasPays() {
