@@ -29,6 +29,7 @@ type EraseRequest struct {
 	Tenant     string
 	AllTenants bool   // only with LabelValue or Account; Tenant must be ""
 	Account    string // only the tenants that certainly belong to this account; requires AllTenants
+	OfService  string // see ListRequest. AllTenants requires it if the cluster has a private service.
 
 	Key        Key    // one record with its steps. With a scope that begins with MarkerScope, it is the key of a value.
 	Scope      string // of Key
@@ -102,7 +103,7 @@ func (r EraseRequest) Validate() error {
 	}
 	var tenantErr, keyErr error
 	if !r.AllTenants {
-		tenantErr = CheckTenant(r.Tenant)
+		tenantErr = CheckFullTenant(r.Tenant)
 	}
 	if database, isValue := strings.CutPrefix(r.Scope, MarkerScope); isValue {
 		keyErr = CheckDatabase(database)

@@ -157,6 +157,7 @@ type GetRequest struct {
 type ListRequest struct {
 	Tenant     string
 	AllTenants bool    // list the records of every tenant; Tenant must be ""
+	OfService  string  // for an operator: only the tenants of this private service, or of DefaultService; "" = all
 	Scope      *string // nil = all scopes
 	State      State   // StateAbsent = all states
 	Unfinished bool    // only records that are Unfinished

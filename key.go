@@ -21,15 +21,16 @@ const (
 
 // ID identifies a record. Tenants never share records.
 type ID struct {
-	Tenant string // valid according to CheckTenant
+	Tenant string // valid according to CheckFullTenant
 	Scope  string // valid according to CheckScope; the default is ""
 	Key    Key
 }
 
 // Digest identifies the record in logs without revealing its key. It is the first 16 hexadecimal
 // digits of the SHA-256 hash of the tenant, scope, and key, separated by NUL bytes.
+// It uses the LocalTenant, so that a service and the nodes log the same digest.
 func (id ID) Digest() string {
-	sum := sha256.Sum256([]byte(id.Tenant + "\x00" + id.Scope + "\x00" + string(id.Key)))
+	sum := sha256.Sum256([]byte(LocalTenant(id.Tenant) + "\x00" + id.Scope + "\x00" + string(id.Key)))
 	return hex.EncodeToString(sum[:8])
 }
 

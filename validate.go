@@ -41,7 +41,7 @@ func (r ReserveRequest) Validate() error {
 		CheckText("route", r.Route, MaxRoute),
 		CheckText("request", r.Request, MaxRequestLine),
 		CheckText("service", r.Service, MaxService),
-		CheckText("the digest of the route", r.RouteDigest, MaxRouteDigest),
+		CheckText("the digest of the route", LocalTenant(r.RouteDigest), MaxRouteDigest),
 		CheckDuration("lease", r.Lease, MinLease, MaxLease),
 		CheckDuration("retention", r.Retention, MinRetention, MaxRetention),
 		CheckDuration("tombstone", r.Tombstone, 0, MaxTombstone),
@@ -140,7 +140,7 @@ func CheckCheckpoint(checkpoint []byte) error {
 // CheckID returns a problem if the tenant, the scope, or the key is invalid.
 func CheckID(id ID) error {
 	_, err := KeyFromPath(string(id.Key))
-	return cmp.Or(CheckTenant(id.Tenant), CheckScope(id.Scope), err)
+	return cmp.Or(CheckFullTenant(id.Tenant), CheckScope(id.Scope), err)
 }
 
 // CheckText returns a CodeInvalidRequest problem, with the name of the field, unless value is UTF-8 of at most max bytes.

@@ -161,8 +161,14 @@ func (v *tokenView) ListAPITokens(ctx context.Context) (admin.APITokenList, erro
 	return v.table.Meta().APITokens.At(now), nil
 }
 
+// PrivateServices implements admin.APITokens.
+func (v *tokenView) PrivateServices() []string { return v.table.Meta().APITokens.PrivateServices() }
+
 // ChangeAPITokens implements admin.APITokens.
 func (v *tokenView) ChangeAPITokens(ctx context.Context, change admin.APITokenChange) (admin.APITokenList, error) {
+	if change.AddService != "" && v.table.Meta().FeatureLevel() < admin.ServiceLevel {
+		return admin.APITokenList{}, onced.Problemf(onced.CodeUnavailable, "a private service needs feature level %d; start and upgrade all nodes", admin.ServiceLevel)
+	}
 	if _, _, err := v.node.Submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
 		return admin.APITokenList{}, err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/routelist"
 )
 
 // APITokens contains the digests of the API's tokens. Like a Row, it is never modified, only replaced. A nil *APITokens is
@@ -15,6 +16,16 @@ import (
 // A token stays after it has ended, so that a late copy of the command that created it has no effect.
 type APITokens struct {
 	List []admin.APIToken // by digest; no stored state is APITokenExpired
+	// Services are the private services. They stay after their tokens have gone, so that a wrong replacement is refused.
+	Services []string
+}
+
+// PrivateServices returns t.Services, which the caller must not modify.
+func (t *APITokens) PrivateServices() []string {
+	if t == nil {
+		return nil
+	}
+	return t.Services
 }
 
 func (t *APITokens) list() []admin.APIToken {
@@ -68,12 +79,12 @@ func (t *APITokens) Suspended() *APITokens {
 			list[i].State = admin.APITokenSuspended
 		}
 	}
-	return &APITokens{list}
+	return &APITokens{list, t.Services}
 }
 
 // APITokensCommand returns the command for a change of the tokens.
 func APITokensCommand(change admin.APITokenChange) *command.Command {
-	c := &command.ChangeAPITokens{Who: change.Who}
+	c := &command.ChangeAPITokens{Who: change.Who, AddService: change.AddService}
 	if t := change.Create; t != nil {
 		c.Create = &command.APIToken{Digest: t.Digest[:], Name: t.Name, Tenant: t.Tenant, Roles: t.Roles, ExpiresAtMs: int64(t.ExpiresAt)}
 	}
@@ -103,9 +114,23 @@ func (x executor) changeAPITokens(c *command.ChangeAPITokens) {
 		list, changed = longer, true
 	}
 	if changed {
-		meta.APITokens = &APITokens{list}
+		meta.APITokens = &APITokens{list, meta.APITokens.PrivateServices()}
 		x.PutMeta(meta)
 	}
+}
+
+// addService adds a private service, unless a program of that name seems to have keys in the default service.
+func (x executor) addService(name string) error {
+	meta := x.Meta()
+	services := meta.APITokens.PrivateServices()
+	counts, err := x.Counts(name)
+	hasToken := slices.ContainsFunc(meta.APITokens.list(), func(t admin.APIToken) bool { return t.Tenant == name && t.At(onced.Instant(x.now)).Live() })
+	hasRoutes := slices.ContainsFunc(meta.RouteList().Routes, func(s routelist.RouteState) bool { return s.Service == name && int64(s.LiveUntil) > x.now })
+	if err == nil && counts.Keys == 0 && !hasToken && !hasRoutes && !slices.Contains(services, name) {
+		meta.APITokens = &APITokens{meta.APITokens.list(), append(slices.Clone(services), name)}
+		x.PutMeta(meta)
+	}
+	return err
 }
 
 // addToken returns list with a new token, or false if it has no room for it. c can be nil.
@@ -135,11 +160,19 @@ func addToken(list []admin.APIToken, c *command.APIToken, who string, now onced.
 	}), true
 }
 
-const apiTokensVersion = 1
+const (
+	apiTokensVersion = 1
+	servicesVersion  = 2 // begins with the Services; it is used only if there is one
+)
 
 // Append appends the encoding of t to b.
 func (t *APITokens) Append(b []byte) []byte {
-	return appendList(append(b, apiTokensVersion), t.list(), func(b []byte, t admin.APIToken) []byte {
+	if services := t.PrivateServices(); len(services) > 0 {
+		b = appendList(append(b, servicesVersion), services, appendBytes)
+	} else {
+		b = append(b, apiTokensVersion)
+	}
+	return appendList(b, t.list(), func(b []byte, t admin.APIToken) []byte {
 		b = appendBytes(b, t.Digest[:])
 		for _, text := range []string{t.Name, t.Tenant, string(t.State), t.CreatedBy, t.RevokedBy} {
 			b = appendBytes(b, text)
@@ -152,6 +185,10 @@ func (t *APITokens) Append(b []byte) []byte {
 func DecodeAPITokens(b []byte) (*APITokens, error) {
 	d := &decoder{b: b}
 	version := d.byte()
+	var services []string
+	if version == servicesVersion {
+		services = decodeList(d, d.text)
+	}
 	list := decodeList(d, func() (t admin.APIToken) {
 		if digest := d.bytes(); len(digest) == len(t.Digest) {
 			t.Digest = admin.TokenDigest(digest)
@@ -163,5 +200,5 @@ func DecodeAPITokens(b []byte) (*APITokens, error) {
 		t.CreatedAt, t.ExpiresAt, t.RevokedAt = d.instant(), d.instant(), d.instant()
 		return t
 	})
-	return &APITokens{list}, d.finish("API tokens", version, apiTokensVersion)
+	return &APITokens{list, services}, d.finish("API tokens", version, min(max(version, apiTokensVersion), servicesVersion))
 }

@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2  // every release but the first supports this level; see internal/legacy
-	Version   = 13 // the highest level that this release supports
+	Version   = 14 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
@@ -179,6 +179,9 @@ func (x executor) run(index uint64, c *command.Command) (*Row, Outcome, error) {
 		x.useKey(k.UseKey)
 		return nil, OutcomeDone, nil
 	case *command.Command_ChangeApiTokens:
+		if name := k.ChangeApiTokens.AddService; name != "" {
+			return nil, OutcomeDone, x.addService(name)
+		}
 		x.changeAPITokens(k.ChangeApiTokens)
 		return nil, OutcomeDone, nil
 	case *command.Command_ChangeMemory:

@@ -56,7 +56,7 @@ func (x executor) putGuarded(id onced.ID, old, row *Row, known guardSet) error {
 	if err := x.updateGuards(id, old, row, known); err != nil {
 		return err
 	}
-	if err := x.outdateQuestion(old, row, known); err != nil {
+	if err := x.outdateQuestion(id.Tenant, old, row, known); err != nil {
 		return err
 	}
 	if err := x.wakeAfterStep(id, old, row); err != nil {

@@ -38,7 +38,7 @@ func holderTime(r *routelist.Route) onced.Instant {
 // the old cluster may run until then.
 func (m Meta) WithGap(cause routelist.GapCause) Meta {
 	e := editRoutes(m)
-	e.Gap = routelist.Gap{Cause: cause}
+	e.Gap, e.GapEnded = routelist.Gap{Cause: cause}, nil
 	m.Routes, m.RaisedLevel = e.result(m.Routes), max(m.RaisedLevel, RouteLevel)
 	return m
 }
@@ -62,11 +62,18 @@ func (e *routeEditor) reportLoss(member string) {
 
 // openGap gives all routes a gap, including those that no gateway has claimed yet.
 func (e *routeEditor) openGap(cause routelist.GapCause) {
-	e.Gap = routelist.Gap{Cause: cause, Since: e.Now}
+	e.Gap, e.GapEnded = routelist.Gap{Cause: cause, Since: e.Now}, nil
 	for i := range e.Routes {
 		if s := &e.Routes[i]; s.Status == routelist.RouteActive {
 			e.addGap(s, cause, e.Now)
 		}
+	}
+}
+
+// joinGap gives a route that becomes active the cluster's gap.
+func (e *routeEditor) joinGap(s *routelist.RouteState) {
+	if e.Gap.Cause != "" && !slices.Contains(e.GapEnded, stored.ServiceName(s.ID)) {
+		e.addGap(s, e.Gap.Cause, e.Gap.Since)
 	}
 }
 
@@ -105,6 +112,29 @@ func (e *routeEditor) merge(a, b routelist.Gap) routelist.Gap {
 	return b
 }
 
+// endGapsOf ends the gaps of a service. With the last service, the cluster's gap ends too.
+func (e *routeEditor) endGapsOf(service string, private []string) {
+	for i := range e.Routes {
+		if stored.InService(e.Routes[i].ID, service) {
+			e.Routes[i].Gap = routelist.Gap{}
+		}
+	}
+	if e.Gap.Cause != "" && !slices.Contains(e.GapEnded, service) {
+		e.GapEnded = append(slices.Clone(e.GapEnded), service)
+	}
+	if len(e.GapEnded) > len(private) {
+		e.Gap.Cause, e.GapEnded = "", nil
+	}
+}
+
+// seenBy returns m without the cluster's gap if that has ended for the service of a tenant. The result must not be stored.
+func (m Meta) seenBy(tenant string) Meta {
+	if m.Routes != nil && slices.Contains(m.Routes.GapEnded, stored.ServiceName(tenant)) {
+		m.Routes = &Routes{List: m.Routes.List, Gap: routelist.Gap{Since: m.Routes.Gap.Since}}
+	}
+	return m
+}
+
 // endGaps returns false if a digest belongs to no route.
 func (e *routeEditor) endGaps(digests []string, all bool, level uint32) bool {
 	if all && level >= NamedLevel { // The named operations from before the gap stay stopped.
@@ -120,14 +150,14 @@ func (e *routeEditor) endGaps(digests []string, all bool, level uint32) bool {
 	return !slices.ContainsFunc(digests, func(d string) bool { return e.Find(d) == nil })
 }
 
-// clusterGap returns the cluster's gap with the latest times of the routes, or none if it is over. Without routes, it
-// assumes the default retention.
+// clusterGap returns the cluster's gap with the latest times of the routes, or none if it is over. Without routes, or
+// if those of a service have left the gap, it assumes the default retention.
 func clusterGap(g routelist.Gap, l *routelist.RouteList) routelist.Gap {
 	if g.Cause == "" || g.Since == 0 {
 		return routelist.Gap{Cause: g.Cause}
 	}
 	g.QuietAt = g.Since
-	if len(l.Routes) == 0 {
+	if len(l.Routes) == 0 || len(l.GapEnded) > 0 {
 		g.Until = g.Since.Add(onced.DefaultRetention)
 	}
 	for _, s := range l.Routes {

@@ -181,6 +181,9 @@ const GuardScope = "\x7fguard"
 // allAccounts is the tenant of the guards that span accounts. It is not the name of a tenant.
 const allAccounts = "*"
 
+// accountsOf returns allAccounts in the service of a tenant.
+func accountsOf(tenant string) string { return onced.FullTenant(onced.ServiceOf(tenant), allAccounts) }
+
 // LabelPrefixBytes is the length of a LabelPrefix.
 const LabelPrefixBytes = 8
 
@@ -197,14 +200,16 @@ func LabelPrefix(value string) (prefix [LabelPrefixBytes]byte) {
 // GuardID returns the ID of the row for the guard g of a subject. Its key begins with the LabelPrefix of the value.
 func GuardID(tenant string, s *onced.Subject, g onced.Guard) onced.ID {
 	if g.AcrossAccounts {
-		tenant = allAccounts
+		tenant = accountsOf(tenant)
 	}
 	prefix := LabelPrefix(s.Labels[g.Label])
 	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(s.AppendDigest(append(make([]byte, 0, 32), prefix[:]...), g))}
 }
 
-// orderGuardID returns the GuardID of a subject's order, which spans all tenants.
-func orderGuardID(s *onced.Subject) onced.ID { return GuardID("", s, s.Pays.Guard()) }
+// orderGuardID returns the GuardID of a subject's order, which spans the service of the tenant.
+func orderGuardID(tenant string, s *onced.Subject) onced.ID {
+	return GuardID(tenant, s, s.Pays.Guard())
+}
 
 // GuardIDs returns the GuardID of each guard of a subject, which can be nil. If both guards are equal, it returns one.
 func GuardIDs(tenant string, s *onced.Subject) (ids []onced.ID) {
@@ -248,11 +253,11 @@ func (g guardSet) reuseFor(tenant string, s *onced.Subject) guardSet {
 }
 
 // orderOf is like orderGuardID, but reuses g if that has the same subject.
-func (g guardSet) orderOf(s *onced.Subject) onced.ID {
+func (g guardSet) orderOf(tenant string, s *onced.Subject) onced.ID {
 	if g.subject == s {
 		return g.ids[len(g.ids)-1]
 	}
-	return orderGuardID(s)
+	return orderGuardID(tenant, s)
 }
 
 // isCounted reports whether the row has a guard that counts it, whatever the time. r can be nil.
@@ -306,10 +311,10 @@ func (x reader) members(guard, except onced.ID) (members []member, err error) {
 // membersOfTwin returns the other records of a tenant that have the same guard with the opposite AcrossAccounts. They count too,
 // so that neither a change of that option nor two routes that disagree about it let an account pay again.
 func (x reader) membersOfTwin(guard, own onced.ID) ([]member, error) {
-	if guard.Tenant == allAccounts {
-		guard.Tenant = own.Tenant
+	if guard.Tenant == own.Tenant {
+		guard.Tenant = accountsOf(own.Tenant)
 	} else {
-		guard.Tenant = allAccounts
+		guard.Tenant = own.Tenant
 	}
 	members, err := x.members(guard, own)
 	return slices.DeleteFunc(members, func(m member) bool { return m.id.Tenant != own.Tenant }), err

@@ -491,9 +491,7 @@ func (e *routeEditor) importRoute(r routelist.RouteState) bool {
 	s.Status, s.RefusedAt, s.InUse = routelist.RouteActive, 0, false
 	s.AcceptedAt, s.Gap = max(s.AcceptedAt, r.AcceptedAt), e.merge(s.Gap, r.Gap)
 	s.Replaces = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Replaces, r.Replaces))))
-	if e.Gap.Cause != "" {
-		e.addGap(s, e.Gap.Cause, e.Gap.Since)
-	}
+	e.joinGap(s)
 	// Gateways that have started before the import must claim their routes again. One that has keys of its own keeps working, and
 	// the status reports it.
 	for i := range e.Routes {

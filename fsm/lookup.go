@@ -86,7 +86,7 @@ func (x reader) gapOfKey(r *request) (quietAt int64) {
 	if r.row.remembers(x.now) {
 		clearedAt = r.row.extra().ClearedAt
 	}
-	quietAt = x.Meta().lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, clearedAt)
+	quietAt = x.Meta().seenBy(r.id.Tenant).lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, clearedAt)
 	// The gap lasts for one retention period. For a step, it lasts as long as an operation that began in it, or before.
 	began, retention := x.now, r.RetentionMs
 	if op := r.parent; op != nil {
@@ -289,5 +289,5 @@ func AsksFor(r onced.QuestionsRequest, id onced.ID, row *Row) bool {
 		l = &onced.Lookup{Name: n.Name, Account: n.Account, Caller: n.Caller}
 	}
 	return l != nil && r.Operations == (n != nil) && l.Name == r.Name && l.Caller == r.Caller && id.Scope == r.Scope &&
-		(id.Tenant == r.Tenant || r.AllAccounts && l.Account != "")
+		(id.Tenant == r.Tenant || r.AllAccounts && l.Account != "" && onced.ServiceOf(id.Tenant) == onced.ServiceOf(r.Tenant))
 }

@@ -236,7 +236,7 @@ func (x executor) wakeObstacle(m member, paying onced.ID) {
 	next, s := *m.row, m.row.subject()
 	n := next.editNamed()
 	n.wake(x.now)
-	n.Replaced = n.Replaced || s.HasOrder() && paying == orderGuardID(s)
+	n.Replaced = n.Replaced || s.HasOrder() && paying == orderGuardID(m.id.Tenant, s)
 	if *n != *m.row.named() {
 		x.PutRow(m.id, m.row, &next)
 	}
@@ -363,7 +363,7 @@ func (x reader) checkPayingStep(r *request) (*Row, Outcome, error) {
 		return nil, OutcomeOrderPending, nil
 	}
 	// An import or an observed request can have joined the order meanwhile.
-	others, err := x.members(orderGuardID(op.subject()), id)
+	others, err := x.members(orderGuardID(id.Tenant, op.subject()), id)
 	switch {
 	case slices.ContainsFunc(others, func(m member) bool { return m.row.Settled() }):
 		return nil, OutcomeCanceledAsPaid, nil

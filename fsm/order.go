@@ -188,11 +188,11 @@ type refusedPayment struct {
 const OrderScope = "\x7forder"
 
 // OrderID returns the ID of the row for the order of a subject. Its key begins with the LabelPrefix of the order.
-func OrderID(s *onced.Subject) onced.ID { return orderID(orderGuardID(s)) }
+func OrderID(tenant string, s *onced.Subject) onced.ID { return orderID(orderGuardID(tenant, s)) }
 
+// orderID moves the service from the tenant to the key, so that one scan finds all orders, and lists can skip them.
 func orderID(guard onced.ID) onced.ID {
-	guard.Scope = OrderScope
-	return guard
+	return onced.ID{Tenant: allAccounts, Scope: OrderScope, Key: guard.Key + onced.Key(onced.ServiceOf(guard.Tenant))}
 }
 
 // readOrder returns the row for the order that has this guard.
@@ -276,7 +276,8 @@ func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
 // question, even if the reserve is then refused.
 func (x executor) takeAnswer(r *request) (*payment, error) {
 	s, answer := r.guards.subject, onced.OrderStatus(r.Pays.Status)
-	p := &payment{guard: r.guards.orderOf(s), proof: s.Pays.Proof, quietAt: x.Meta().lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, 0)}
+	p := &payment{guard: r.guards.orderOf(r.id.Tenant, s), proof: s.Pays.Proof}
+	p.quietAt = x.Meta().seenBy(r.id.Tenant).lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, 0)
 	if route := x.Meta().Routes.find(r.RouteDigest); route != nil {
 		p.quietAt = max(p.quietAt, int64(route.Gap.QuietAt))
 	}
@@ -300,12 +301,12 @@ func (x executor) endQuestion(order orderRow) {
 
 // outdateQuestion ends the question about the order of a record before row replaces old. Either can be nil. A late holder
 // can have charged after the lookup has read the order.
-func (x executor) outdateQuestion(old, row *Row, known guardSet) error {
+func (x executor) outdateQuestion(tenant string, old, row *Row, known guardSet) error {
 	s := cmp.Or(row.Labeled(), old.Labeled())
 	if !s.HasOrder() || row == nil && old.StateAt(x.now) == onced.StateAbsent || row != nil && row.Phase == PhaseTombstone {
 		return nil // An expiration never changes the outcome of another command.
 	}
-	order, err := x.readOrder(known.orderOf(s))
+	order, err := x.readOrder(known.orderOf(tenant, s))
 	if order.question.isOpen(x.now) {
 		x.endQuestion(order)
 	}

@@ -72,7 +72,7 @@ func oncePerIDs(tenant string, s *onced.Subject) []onced.ID {
 // guardName returns the name of the memos of a GuardID.
 func guardName(guard onced.ID) string {
 	key := string(guard.Key)
-	return stored.GuardPrefix(key[:LabelPrefixBytes], guard.Tenant) + stored.GuardSuffix(key)
+	return stored.GuardPrefix(key[:LabelPrefixBytes], guard.Tenant) + stored.GuardSuffix(key) + stored.ServiceSuffix(guard.Tenant)
 }
 
 // GuardSearch returns how the names of the memos for a query by value begin, and which of those memos it selects.
@@ -82,7 +82,7 @@ func GuardSearch(q admin.MemoryQuery) (prefix string, selects func(stored.Memo) 
 	label := key[:LabelPrefixBytes]
 	copies := stored.GuardPrefix(label, allAccounts) // Each of these also has a memo in its own tenant.
 	return stored.GuardPrefix(label, q.Tenant), func(m stored.Memo) bool {
-		fitsGuard := q.Guard == "" || strings.HasSuffix(m.Name, stored.GuardSuffix(key))
+		fitsGuard := q.Guard == "" || m.HasGuard(stored.GuardSuffix(key))
 		fitsLabel := q.Label == "" || m.HasLabel(q.Label)
 		return fitsGuard && fitsLabel && !strings.HasPrefix(m.Name, copies)
 	}
@@ -133,7 +133,7 @@ func (x executor) loadRetired(r *request) error {
 	ids := []onced.ID{r.id}
 	if s := r.guards.subject; s != nil && s.OncePer != (onced.Guard{}) {
 		guard := r.guards.ids[0]
-		for _, tenant := range []string{r.id.Tenant, allAccounts} {
+		for _, tenant := range []string{r.id.Tenant, accountsOf(r.id.Tenant)} {
 			guard.Tenant = tenant
 			g, err := x.readGuard(guard)
 			if err != nil {

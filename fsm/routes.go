@@ -20,6 +20,8 @@ type Routes struct {
 	List   []routelist.RouteState // ordered by ID
 	Gap    routelist.Gap          // the Cause and the Since of the cluster's gap, which routes get when they become active
 	Losses []string               // the last members whose lost keys opened a gap
+	// GapEnded has the services for which an operator has ended Gap. Their open rows from before it still count as older.
+	GapEnded []string
 }
 
 // Times in milliseconds.
@@ -47,7 +49,7 @@ func (m Meta) RouteList() routelist.RouteList {
 	l.Guards, l.Secrets = m.FeatureLevel() >= GuardLevel, m.FeatureLevel() >= SecretsLevel
 	l.Orders = m.FeatureLevel() >= OrderLevel
 	if m.Routes != nil {
-		l.Routes = append(l.Routes, m.Routes.List...)
+		l.Routes, l.GapEnded = append(l.Routes, m.Routes.List...), m.Routes.GapEnded
 		l.Gap = clusterGap(m.Routes.Gap, &l)
 	}
 	return l
@@ -62,14 +64,14 @@ type routeEditor struct {
 func editRoutes(m Meta) *routeEditor {
 	e := &routeEditor{RouteList: routelist.RouteList{Now: onced.Instant(m.Clock), Checked: true, Guards: m.FeatureLevel() >= GuardLevel}}
 	if r := m.Routes; r != nil {
-		e.Routes, e.Gap, e.losses = slices.Clone(r.List), r.Gap, r.Losses
+		e.Routes, e.Gap, e.GapEnded, e.losses = slices.Clone(r.List), r.Gap, r.GapEnded, r.Losses
 	}
 	return e
 }
 
 // result returns old if nothing has changed.
 func (e *routeEditor) result(old *Routes) *Routes {
-	next := &Routes{List: e.Routes, Gap: e.Gap, Losses: e.losses}
+	next := &Routes{List: e.Routes, Gap: e.Gap, GapEnded: e.GapEnded, Losses: e.losses}
 	if string(next.Append(nil)) == string(old.Append(nil)) {
 		return old
 	}
@@ -104,6 +106,9 @@ func (m Meta) ChangeRoutes(c *command.ChangeRoutes) (*Routes, Outcome) {
 		if m.FeatureLevel() >= BypassLevel && !e.startGap(digest) {
 			return m.Routes, OutcomeNoSuchRoute
 		}
+	}
+	if c.EndGapsOf != "" {
+		e.endGapsOf(c.EndGapsOf, m.APITokens.PrivateServices())
 	}
 	if !e.endGaps(c.EndGap, c.EndAllGaps, m.FeatureLevel()) {
 		return m.Routes, OutcomeNoSuchRoute
@@ -233,14 +238,12 @@ func (e *routeEditor) activate(s *routelist.RouteState, c routelist.RouteClaim) 
 			inheritGuardedKeys(s, o)
 		}
 	}
-	if e.Gap.Cause != "" {
-		e.addGap(s, e.Gap.Cause, e.Gap.Since)
-	}
+	e.joinGap(s)
 }
 
 // sameRoute reports whether two routes share their keys, and differ only because a gateway does not name its service.
 func sameRoute(a, b *routelist.RouteState) bool {
-	return a.Name == b.Name && slices.Equal(a.Settings, b.Settings) && !(a.Named() && b.Named())
+	return a.HasNameOf(&b.Route) && slices.Equal(a.Settings, b.Settings) && !(a.Named() && b.Named())
 }
 
 // accept retires the rivals of a route and opens its gap. It returns false if there is no such route.
@@ -292,7 +295,8 @@ func (x reader) checkRoute(r *request) (*Row, Outcome, error) {
 		}
 	case meta.Routes != nil && isFromGateway(r.Reserve) && slices.ContainsFunc(meta.Routes.List, func(s routelist.RouteState) bool {
 		old := func(d string) bool { return meta.Routes.find(d) != nil && meta.Routes.find(d).Match == r.Route }
-		return s.Status == routelist.RouteActive && s.AcceptedAt != 0 && (s.Match == r.Route || slices.ContainsFunc(s.Replaces, old))
+		isOwn := s.Private == onced.ServiceOf(r.id.Tenant)
+		return isOwn && s.Status == routelist.RouteActive && s.AcceptedAt != 0 && (s.Match == r.Route || slices.ContainsFunc(s.Replaces, old))
 	}):
 		return nil, OutcomeOldGateway, nil
 	}
@@ -371,7 +375,7 @@ func (e *routeEditor) followUnguarded(s *routelist.RouteState, c routelist.Route
 	began := e.Now >= seenAt+memory
 	for i := range e.Routes {
 		o := &e.Routes[i]
-		twin := o.Name == s.Name && (o.Service == s.Service || !o.Named())
+		twin := o.HasNameOf(&s.Route) && (o.Service == s.Service || !o.Named())
 		if o.Status != routelist.RouteActive || !twin && !slices.Contains(c.Replaces, o.ID) || !s.OnlyAddsGuards(&o.Route) {
 			continue
 		}
@@ -444,6 +448,8 @@ const (
 	routesVersion = 1
 	// guardsVersion adds the GuardedUntil and the UnguardedAt of each route. It is used only if one is set, which needs GuardLevel.
 	guardsVersion = 2
+	// endedVersion also adds GapEnded. It is used only if that is set, which needs admin.ServiceLevel.
+	endedVersion = 3
 )
 
 // Append appends the encoding of r to b. r can be nil.
@@ -455,7 +461,13 @@ func (r *Routes) Append(b []byte) []byte {
 	if slices.ContainsFunc(r.List, func(s routelist.RouteState) bool { return s.GuardedUntil != 0 || s.UnguardedAt != 0 }) {
 		version = guardsVersion
 	}
+	if len(r.GapEnded) > 0 {
+		version = endedVersion
+	}
 	b = appendList(appendGap(append(b, version), r.Gap), r.Losses, appendBytes)
+	if version == endedVersion {
+		b = appendList(b, r.GapEnded, appendBytes)
+	}
 	return appendList(b, r.List, func(b []byte, s routelist.RouteState) []byte {
 		for _, text := range []string{s.ID, s.Service, s.Name, s.Match, string(s.Status)} {
 			b = appendBytes(b, text)
@@ -464,7 +476,7 @@ func (r *Routes) Append(b []byte) []byte {
 		b = appendBool(appendBool(appendList(b, s.Replaces, appendBytes), s.Lookup), s.InUse)
 		b = appendBool(b, s.SharedLookup)
 		b = appendVarints(b, s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs)
-		if version == guardsVersion {
+		if version >= guardsVersion {
 			b = appendVarints(b, s.GuardedUntil, s.UnguardedAt)
 		}
 		return appendGap(appendVarints(b, s.LiveUntil, s.SeenAt, s.RefusedAt, s.AcceptedAt, s.BusyUntil), s.Gap)
@@ -476,20 +488,23 @@ func DecodeRoutes(b []byte) (*Routes, error) {
 	d := &decoder{b: b}
 	version := d.byte()
 	r := &Routes{Gap: d.gap(), Losses: decodeList(d, d.text)}
+	if version == endedVersion {
+		r.GapEnded = decodeList(d, d.text)
+	}
 	r.List = decodeList(d, func() (s routelist.RouteState) {
 		s.ID, s.Service, s.Name, s.Match, s.Status = d.text(), d.text(), d.text(), d.text(), routelist.RouteStatus(d.text())
 		s.Settings = decodeList(d, func() routelist.RouteSetting { return routelist.RouteSetting{Name: d.text(), Value: d.text()} })
 		s.Replaces, s.Lookup, s.InUse = decodeList(d, d.text), d.byte() != 0, d.byte() != 0
 		s.SharedLookup = d.byte() != 0
 		s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs = d.varint(), d.varint(), d.varint(), d.varint()
-		if version == guardsVersion {
+		if version >= guardsVersion {
 			s.GuardedUntil, s.UnguardedAt = d.instant(), d.instant()
 		}
 		s.LiveUntil, s.SeenAt, s.RefusedAt, s.AcceptedAt, s.BusyUntil = d.instant(), d.instant(), d.instant(), d.instant(), d.instant()
-		s.Gap = d.gap()
+		s.Gap, s.Private = d.gap(), onced.ServiceOf(s.ID)
 		return s
 	})
-	if err := d.finish("routes", version, min(max(version, routesVersion), guardsVersion)); err != nil {
+	if err := d.finish("routes", version, min(max(version, routesVersion), endedVersion)); err != nil {
 		return nil, err
 	}
 	return r, nil
@@ -546,7 +561,8 @@ func ClaimChange(claims []routelist.RouteClaim) *command.ChangeRoutes {
 	change := &command.ChangeRoutes{}
 	for _, c := range claims {
 		m := &command.Claim{
-			Service: c.Service, Name: c.Name, Match: c.Match, Purpose: string(c.Purpose), Replaces: c.Replaces, Lookup: c.Lookup, SharedLookup: c.SharedLookup,
+			PrivateService: c.Private,
+			Service:        c.Service, Name: c.Name, Match: c.Match, Purpose: string(c.Purpose), Replaces: c.Replaces, Lookup: c.Lookup, SharedLookup: c.SharedLookup,
 			RetentionMs: c.RetentionMs, LeaseMs: c.LeaseMs, TimeoutMs: c.TimeoutMs, ProbeAfterMs: c.ProbeAfterMs,
 		}
 		for _, s := range c.Settings {
@@ -559,7 +575,7 @@ func ClaimChange(claims []routelist.RouteClaim) *command.ChangeRoutes {
 
 func routeClaim(m *command.Claim) routelist.RouteClaim {
 	c := routelist.RouteClaim{Purpose: routelist.ClaimPurpose(m.Purpose), Replaces: m.Replaces, Route: routelist.Route{
-		Service: m.Service, Name: m.Name, Match: m.Match, Lookup: m.Lookup, SharedLookup: m.SharedLookup,
+		Private: m.PrivateService, Service: m.Service, Name: m.Name, Match: m.Match, Lookup: m.Lookup, SharedLookup: m.SharedLookup,
 		RetentionMs: m.RetentionMs, LeaseMs: m.LeaseMs, TimeoutMs: m.TimeoutMs, ProbeAfterMs: m.ProbeAfterMs,
 	}}
 	for _, s := range m.Settings {

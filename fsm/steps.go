@@ -395,7 +395,7 @@ func (m Meta) missedUntil(op *Row) int64 {
 // ranBeforeGap reports whether an operation began before the cluster's gap, or a lookup has found one of its steps from
 // that time.
 func (x reader) ranBeforeGap(id onced.ID, op *Row) (bool, error) {
-	routes := x.Meta().Routes
+	routes := x.Meta().seenBy(id.Tenant).Routes
 	switch {
 	case x.Meta().missedUntil(op) != 0:
 		return true, nil

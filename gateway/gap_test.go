@@ -230,7 +230,7 @@ func TestGapFailsClosed(t *testing.T) {
 		if n := strings.Count(s.log.String(), "requests get 503 during the gap"); n != 1 {
 			s.Errorf("the log has %d errors, want 1", n)
 		}
-		if err := s.table.Routes().EndGaps(s.Context(), nil); err != nil {
+		if err := s.table.Routes().EndGaps(s.Context(), nil, ""); err != nil {
 			s.Fatal(err)
 		}
 		s.expect("a", "201", 1)

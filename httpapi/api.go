@@ -27,27 +27,32 @@ const (
 	DefaultRequestTimeout   = 10 * time.Second
 )
 
+// Table contains the interfaces through which calls reach the cluster's data. Only Keeper is required.
+type Table struct {
+	Keeper     onced.Keeper
+	Internal   onced.Keeper         // for the internal records of gateways, without the tenants' limits; nil = Keeper
+	Admin      Admin                // nil = no endpoints to change or back up the cluster
+	Markers    redistable.Markers   // nil = no endpoints for them
+	Searcher   admin.Searcher       // nil = no endpoint for it
+	History    admin.History        // nil = no endpoints for it
+	Lookups    onced.Lookups        // nil = no endpoints for them
+	Guards     onced.Guards         // nil = no endpoint for it
+	Remembered admin.Memory         // nil = no endpoints for them
+	Eraser     onced.Eraser         // nil = no endpoints for it
+	Transfer   admin.Transfer       // nil = no endpoints for imports and exports
+	Routes     routelist.RouteTable // nil = no endpoints for routes and gaps
+	Tokens     admin.APITokens      // nil = no endpoints for them
+}
+
 // Config configures the API. Keeper, Cluster, and Authenticator are required.
 type Config struct {
-	Keeper        onced.Keeper
-	Internal      onced.Keeper // for the internal records of gateways, without the tenants' limits; nil = Keeper
+	Table
 	Cluster       Cluster
 	Authenticator Authenticator
-	Admin         Admin                // nil = no endpoints to change or back up the cluster
-	Markers       redistable.Markers   // nil = no endpoints for them
-	Searcher      admin.Searcher       // nil = no endpoint for it
-	History       admin.History        // nil = no endpoints for it
-	Lookups       onced.Lookups        // nil = no endpoints for them
-	Guards        onced.Guards         // nil = no endpoint for it
-	Remembered    admin.Memory         // nil = no endpoints for them
-	Eraser        onced.Eraser         // nil = no endpoints for it
-	Transfer      admin.Transfer       // nil = no endpoints for imports and exports
-	Routes        routelist.RouteTable // nil = no endpoints for routes and gaps
-	Reporter      reports.Reporter     // nil = no endpoint for reports
-	Tokens        admin.APITokens      // nil = no endpoints for them
-	Metrics       *metrics.Metrics     // nil = none
-	Tracer        tracehook.Tracer     // nil = none
-	Logger        *slog.Logger         // nil = none
+	Reporter      reports.Reporter // nil = no endpoint for reports
+	Metrics       *metrics.Metrics // nil = none
+	Tracer        tracehook.Tracer // nil = none
+	Logger        *slog.Logger     // nil = none
 
 	// MaxRequestBytes limits the body of a call that does not store a response.
 	MaxRequestBytes int64
@@ -88,6 +93,7 @@ type api struct {
 	Config
 	limits batchLimits
 	source eventSource
+	tables sync.Map // the results of confinedTable
 
 	decoding chan struct{} // full while a large body is decoded
 

@@ -134,7 +134,7 @@ func config(k onced.Keeper) Config {
 	apiTokens, _ := k.(admin.APITokens)
 	memory, _ := k.(admin.Memory)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Remembered: memory, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{IsHost: isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Remembered: memory, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
 }
 
 var (

@@ -28,18 +28,25 @@ const DefaultTenant = tokens.FallbackTenant
 // Caller identifies the sender of a request.
 type Caller struct {
 	Name   string // the name of the credentials, for the audit log
-	Tenant string
+	Tenant string // its full name
 	Roles  tokens.Roles
 	home   string // the tenant of the credentials; "" if they have none
 
 	readsAllTenants bool          // its role support is not limited to one tenant
+	confined        bool          // see tokens.Credential.IsConfined
+	hasNeighbors    bool          // it is confined, and the cluster has a private service
 	anonymous       bool          // the node requires no credentials
 	suspended       bool          // its token waits for a confirmation
 	expiresAt       onced.Instant // of its token; 0 = never
 }
 
-// limitedSupport reports whether the caller may learn nothing about other tenants, not even sums that include them.
-func (c Caller) limitedSupport() bool { return c.Roles&tokens.AllRoles == 0 && !c.readsAllTenants }
+// seesOnlyHealth reports whether the caller may learn nothing about other tenants or services, not even sums that include them.
+func (c Caller) seesOnlyHealth() bool {
+	if c.hasNeighbors {
+		return c.Roles&tokens.AllRoles&^tokens.ServiceRoles == 0
+	}
+	return c.Roles&tokens.AllRoles == 0 && !c.readsAllTenants
+}
 
 // onlyReads reports whether the caller can read keys only through the role support.
 func (c Caller) onlyReads() bool { return c.Roles&tokens.MayUseKeys == 0 }
@@ -81,7 +88,8 @@ type Authenticator interface {
 // its visitors (DNS rebinding). Therefore, NoAuth accepts only IP addresses, localhost, and the names of the cluster's
 // hosts.
 type NoAuth struct {
-	IsHost func(name string) bool // reports whether a host of the cluster has the name; nil = none has one
+	IsHost  func(name string) bool // reports whether a host of the cluster has the name; nil = none has one
+	Cluster admin.APITokens        // nil = it has no private service
 }
 
 // Authenticate implements Authenticator.
@@ -94,7 +102,7 @@ func (a NoAuth) Authenticate(r *http.Request) (Caller, error) {
 	if tenant == "" {
 		tenant = DefaultTenant
 	}
-	return Caller{Name: "anonymous", Tenant: tenant, Roles: tokens.AllRoles, anonymous: true}, err
+	return Caller{Name: "anonymous", Tenant: tenant, Roles: tokens.AllRoles, anonymous: true}, cmp.Or(err, onced.CheckTenant(tenant), a.CheckCluster())
 }
 
 // trusts reports whether the host's name cannot belong to a website. Browsers never send an empty name.
@@ -112,7 +120,7 @@ func requestedTenant(r *http.Request) (string, error) {
 	case 0:
 		return "", nil
 	case 1:
-		return values[0], onced.CheckTenant(values[0])
+		return values[0], onced.CheckFullTenant(values[0])
 	default:
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the request has %d %s headers; expected at most one", len(values), TenantHeader)
 	}
@@ -183,11 +191,21 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 	}
 	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.DefaultTenant(), expiresAt: expiresAt}
 	caller.readsAllTenants = entry.Tenant == tokens.AllTenants
+	if caller.confined = entry.IsConfined(); caller.confined && tenant != "" {
+		if err := onced.CheckTenant(tenant); err != nil {
+			return Caller{Name: caller.Name}, err
+		}
+		tenant = onced.FullTenant(onced.ServiceOf(caller.home), tenant)
+	}
 	if caller.Tenant = cmp.Or(tenant, caller.home); caller.Tenant != caller.home {
 		if err := caller.requireAllTenants(); err != nil {
 			return Caller{Name: caller.Name}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, onced.AsProblem(err).Detail)
 		}
 	}
+	if err := a.checkTenant(ctx, entry, caller.Tenant); err != nil {
+		return Caller{Name: caller.Name}, err
+	}
+	caller.hasNeighbors = caller.confined && len(a.created()) > 0
 	return caller, nil
 }
 
@@ -255,6 +273,9 @@ func (c *call) audit(action string, err error, attrs ...slog.Attr) {
 	if err != nil {
 		outcome = string(onced.CodeOf(err))
 	}
+	if c.service != "" {
+		attrs = append(attrs, slog.String("service", c.service))
+	}
 	attrs = append(attrs, slog.String("outcome", outcome), slog.String("request_id", c.info.requestID))
 	c.auditLog.Record(c.r.Context(), actorOf(c.r, c.caller.Name), action, attrs...)
 }
@@ -263,6 +284,7 @@ func (c *call) audit(action string, err error, attrs ...slog.Attr) {
 // the time, and without tokens, nobody can be told from them.
 func (c *call) auditRead(call string, id onced.ID, r onced.Record) {
 	if (r.Response != nil || r.Checkpoint != nil) && c.caller.Roles&tokens.ReadsAreAudited != 0 && !c.caller.anonymous {
+		id.Tenant = c.fullTenant(id.Tenant)
 		c.auditLog.Read(c.r.Context(), actorOf(c.r, c.caller.Name), call, id, slog.String("request_id", c.info.requestID))
 	}
 }

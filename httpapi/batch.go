@@ -249,7 +249,7 @@ func (c *call) authorizeTenants(operations []wire.Operation) {
 			var caller Caller
 			caller, err = other.authenticate(endpoint{right: tokens.MayUseKeys})
 			// The operation runs with the roles of the batch. A custom Authenticator can choose others, or another tenant.
-			if err == nil && (caller.Tenant != id.Tenant || caller.Roles != c.caller.Roles) {
+			if err == nil && (caller.Tenant != c.fullTenant(id.Tenant) || caller.Roles != c.caller.Roles) {
 				err = onced.Problemf(onced.CodeInvalidRequest, "the credentials allow the tenant %s only in the %s header", id.Tenant, TenantHeader)
 			}
 			verdicts[id.Tenant] = err

@@ -55,6 +55,7 @@ func (a *api) clusterStatus(ctx context.Context) admin.ClusterStatus {
 	if status.Members == nil {
 		status.Members = []admin.Member{}
 	}
+	status.Services = a.tokenAuth().services()
 	sumReports(&status)
 	status.Assess(time.Now())
 	return status
@@ -66,13 +67,18 @@ func (c *call) whoami() error {
 	if logs.ConsoleCallOf(c.r.Context()) == logs.ConsoleSignIn {
 		c.audit(c.verb(), nil)
 	}
+	var services admin.Services
+	if !c.caller.confined && !c.caller.seesOnlyHealth() {
+		services = c.tokenAuth().services()
+	}
 	return c.replyJSON(struct {
 		Name   string   `json:"name"`
 		Tenant string   `json:"tenant"`
 		Roles  []string `json:"roles"`
 
-		ReadsAllTenants bool `json:"reads_all_tenants,omitempty"`
-	}{c.caller.Name, c.caller.Tenant, c.caller.Roles.Names(), c.caller.readsAllTenants})
+		ReadsAllTenants bool           `json:"reads_all_tenants,omitempty"`
+		Services        admin.Services `json:"services,omitzero"`
+	}{c.caller.Name, c.id.Tenant, c.caller.Roles.Names(), c.caller.readsAllTenants, services})
 }
 
 func (c *call) replyJSON(v any) error {

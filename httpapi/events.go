@@ -41,7 +41,7 @@ type messages struct {
 	round            int
 	cluster, notices string // for the roles that may see all tenants
 	public           string // replaces them for the other roles
-	health           string // replaces them for support staff who are limited to one tenant
+	health           string // replaces them for those who are limited to one tenant or service
 }
 
 // join returns the current poll. The caller must call leave.
@@ -125,7 +125,7 @@ func (c *call) events() error {
 		}
 		text := next.cluster
 		switch {
-		case caller.limitedSupport():
+		case caller.seesOnlyHealth():
 			text = next.health
 		case caller.Roles.Check(tokens.MayReadTenantMetrics) != nil:
 			text = next.public

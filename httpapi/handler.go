@@ -35,11 +35,13 @@ type methods map[string]endpoint
 // call is a request that is being processed.
 type call struct {
 	*api
+	*Table  // hides that of api; nil until enterService has chosen it
 	w       http.ResponseWriter
 	r       *http.Request
 	info    *requestInfo
 	caller  Caller
-	id      onced.ID // without a key, unless the endpoint is keyed
+	service string   // that an operator has limited the call to, or ""
+	id      onced.ID // as Table names it; without a key, unless the endpoint is keyed
 	params  params
 	arrived time.Time
 }
@@ -75,7 +77,10 @@ func (c *call) run(e endpoint) error {
 	if c.caller, err = c.authenticate(e); err != nil {
 		return err
 	}
-	c.id.Tenant, c.info.tenant = c.caller.Tenant, c.caller.Tenant
+	if err := c.enterService(e); err != nil {
+		return err
+	}
+	c.info.tenant = c.fullTenant(c.id.Tenant)
 	if e.keyed {
 		if c.id.Key, err = keyOf(c.r); err != nil {
 			return err

@@ -189,7 +189,7 @@ func (c *call) list() error {
 
 // replyList sends a page of the list that the parameters describe.
 func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.ListResult, error), prefix string) error {
-	r := onced.ListRequest{Prefix: prefix, Cursor: c.params["cursor"]}
+	r := onced.ListRequest{OfService: c.service, Prefix: prefix, Cursor: c.params["cursor"]}
 	var err error
 	if r.Tenant, r.AllTenants, err = c.listedTenant(); err != nil {
 		return err
@@ -324,7 +324,7 @@ func (c *call) history() error {
 }
 
 func (c *call) listDecisions() error {
-	r := admin.ListDecisionsRequest{Cursor: c.params["cursor"]}
+	r := admin.ListDecisionsRequest{OfService: c.service, Cursor: c.params["cursor"]}
 	var err error
 	if r.Tenant, r.AllTenants, err = c.listedTenant(); err != nil {
 		return err
@@ -422,7 +422,7 @@ func (c *call) answer() error {
 }
 
 func (c *call) search() error {
-	r := admin.SearchRequest{ID: c.params["id"], Cursor: c.params["cursor"]}
+	r := admin.SearchRequest{OfService: c.service, ID: c.params["id"], Cursor: c.params["cursor"]}
 	if _, ok := c.params["scope"]; ok {
 		r.Scope = &c.id.Scope
 	}
@@ -455,6 +455,9 @@ func (c *call) erase() error {
 		return err
 	}
 	r, err := wire.DecodeErase(data, c.id.Tenant)
+	if r.OfService = c.service; err == nil && r.AllTenants {
+		err = c.requireService()
+	}
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ func addRemembered(routes map[string]methods) {
 func (c *call) memoryQuery() (admin.MemoryQuery, error) {
 	q := admin.MemoryQuery{ID: c.params["id"], Value: c.params["label_value"], Label: c.params["label"], Guard: c.params["guard"]}
 	var err error
+	q.OfService = c.service
 	q.Tenant, q.AllTenants, err = c.listedTenant()
 	return q, err
 }
@@ -42,6 +43,9 @@ func (c *call) findRemembered() error {
 
 func (c *call) allowRemembered() error {
 	q, err := c.memoryQuery()
+	if err == nil && q.AllTenants {
+		err = c.requireService()
+	}
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func sumReports(status *admin.ClusterStatus) {
 // visibleTo returns the part of the status that the caller may see.
 func visibleTo(caller Caller, status admin.ClusterStatus) admin.ClusterStatus {
 	switch {
-	case caller.limitedSupport():
+	case caller.seesOnlyHealth():
 		return healthOnly(status)
 	case caller.Roles.Check(tokens.MayReadTenantMetrics) != nil:
 		return withoutTenants(status)
@@ -64,6 +64,7 @@ func visibleTo(caller Caller, status admin.ClusterStatus) admin.ClusterStatus {
 
 // withoutTenants removes the parts of a status that can name tenants or their customers.
 func withoutTenants(status admin.ClusterStatus) admin.ClusterStatus {
+	status.Services = admin.Services{}
 	status.UnknownGroups = nil // A reason can contain any text.
 	status.Unmatched, status.UnconfirmedOrders.Latest, status.Members = nil, nil, slices.Clone(status.Members)
 	for i := range status.Members {

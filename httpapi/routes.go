@@ -26,7 +26,8 @@ func addRouteTable(routes map[string]methods) {
 func (c *call) listRoutes() error {
 	ctx, cancel := c.context(0, false)
 	defer cancel()
-	return c.replyPlain(c.Routes.ListRoutes(ctx))
+	list, err := c.Routes.ListRoutes(ctx)
+	return c.replyPlain(list.Of(c.service), err)
 }
 
 func (c *call) claimRoutes() error {
@@ -36,7 +37,11 @@ func (c *call) claimRoutes() error {
 	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
-	return c.replyPlain(c.Routes.ClaimRoutes(ctx, body.Routes))
+	for i := range body.Routes {
+		body.Routes[i].Private = "" // Only the token decides that.
+	}
+	list, err := c.Routes.ClaimRoutes(ctx, body.Routes)
+	return c.replyPlain(list.Of(c.service), err)
 }
 
 func (c *call) acceptRoutes() error {
@@ -88,9 +93,16 @@ func (c *call) endGaps() error {
 	if body.All == (len(body.Digests) > 0) {
 		return onced.Problemf(onced.CodeInvalidRequest, `the call requires either "digests" or "all":true, not both`)
 	}
+	if err := c.requireService(); err != nil && body.All {
+		return err
+	}
+	service := c.service
+	if len(c.tokenAuth().created()) == 0 { // The cluster may lack the feature level for services.
+		service = ""
+	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
-	err := c.Routes.EndGaps(ctx, body.Digests)
+	err := c.Routes.EndGaps(ctx, body.Digests, service)
 	c.audit("gap_end", err, slog.String("digests", strings.Join(body.Digests, " ")))
 	return c.replyPlain(struct{}{}, err)
 }

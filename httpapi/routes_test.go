@@ -26,7 +26,9 @@ func (s *scripted) ClaimRoutes(ctx context.Context, claims []routelist.RouteClai
 func (s *scripted) AcceptRoutes(ctx context.Context, r routelist.AcceptRequest) ([]routelist.Acceptance, error) {
 	return []routelist.Acceptance{{Route: someRoute, Changes: []string{"scope"}, AtLeast: true}}, s.ask(ctx, r)
 }
-func (s *scripted) EndGaps(ctx context.Context, digests []string) error { return s.ask(ctx, digests) }
+func (s *scripted) EndGaps(ctx context.Context, digests []string, _ string) error {
+	return s.ask(ctx, digests)
+}
 
 func (s *scripted) StartGaps(ctx context.Context, digests []string) error { return s.ask(ctx, digests) }
 

@@ -67,8 +67,11 @@ func (c *call) createToken() error {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token with the role %s reaches all tenants, and cannot be limited to one: "+
 				"use the role client or support, or name only the tenant of calls without an account with --default-tenant", wide)
 		}
-		if slices.ContainsFunc(c.fileTokens(), func(f tokens.Credential) bool { return f.Name == t.Name }) {
+		if slices.ContainsFunc(c.tokenAuth().fileTokens(), func(f tokens.Credential) bool { return f.Name == t.Name }) {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token in the tokens file has the name %s; choose another one", t.Name)
+		}
+		if err := c.checkServiceOf(ctx, credential, body.Private); err != nil {
+			return err
 		}
 		var stored admin.APIToken
 		if list, err = c.Tokens.ChangeAPITokens(ctx, admin.APITokenChange{Who: c.caller.Name, Create: &t}); err == nil {
@@ -80,14 +83,27 @@ func (c *call) createToken() error {
 		}
 		reach := t.Tenant
 		if wide != 0 {
-			reach = tokens.AllTenants
+			reach = onced.FullTenant(onced.ServiceOf(t.Tenant), tokens.AllTenants)
 		}
 		c.audit("token_create", err, slog.String("name", t.Name), slog.String("tenant", reach),
 			slog.String("roles", strings.Join(t.Roles, ",")), slog.String("expires", expires),
 			slog.String("default_tenant", credential.DefaultTenant()))
-		warning := credential.TenantWarning(c.fileTokens(), list.Tokens)
+		warning := credential.TenantWarning(c.tokenAuth().fileTokens(), list.Tokens)
 		return c.replyPlain(wire.TokenCreated{Token: secret, Warning: warning, APIToken: stored}, err)
 	})
+}
+
+// checkServiceOf returns a problem unless the caller has chosen the service of a new token, and that exists or is to be created.
+func (c *call) checkServiceOf(ctx context.Context, t tokens.Credential, create bool) error {
+	switch service := onced.ServiceOf(t.Tenant); {
+	case service != "":
+		return c.tokenAuth().findService(ctx, service, create)
+	case create || c.service != "" && c.service != onced.DefaultService:
+		return onced.Problemf(onced.CodeInvalidRequest, "the token of a private service needs a tenant such as billing/default")
+	case t.IsConfined():
+		return cmp.Or(c.tokenAuth().checkTenant(ctx, t, t.DefaultTenant()), c.requireService())
+	}
+	return nil
 }
 
 // describeNewToken validates a request for a token, and applies its defaults.
@@ -105,7 +121,7 @@ func describeNewToken(body wire.TokenCreate, secret string, now onced.Instant) (
 		if roles&tokens.ReachAllTenants == 0 {
 			return invalid("only the roles %s take a default tenant; use --tenant instead", tokens.ReachAllTenants)
 		}
-		if err := onced.CheckTenant(body.DefaultTenant); err != nil {
+		if err := onced.CheckFullTenant(body.DefaultTenant); err != nil {
 			return admin.APIToken{}, err
 		}
 		body.Tenant = body.DefaultTenant
@@ -190,7 +206,7 @@ func (c *call) removesLastAdmin(list admin.APITokenList, names []string) (remove
 			}
 		}
 	}
-	return removes && !slices.ContainsFunc(c.fileTokens(), isAdmin)
+	return removes && !slices.ContainsFunc(c.tokenAuth().fileTokens(), isAdmin)
 }
 
 func (c *call) confirmTokens() error {
@@ -235,7 +251,7 @@ func (c *call) namedTokens(list admin.APITokenList, names []string) (chosen []ad
 	for _, name := range names {
 		t, ok := byName[name]
 		switch {
-		case !t.Live() && slices.ContainsFunc(c.fileTokens(), func(f tokens.Credential) bool { return f.Name == name }):
+		case !t.Live() && slices.ContainsFunc(c.tokenAuth().fileTokens(), func(f tokens.Credential) bool { return f.Name == name }):
 			return nil, onced.Problemf(onced.CodeInvalidRequest, "the token %s is in the tokens file; remove its line on every node, and send SIGHUP", name)
 		case !ok && strings.HasPrefix(name, tokens.Prefix):
 			return nil, onced.Problemf(onced.CodeInvalidRequest, "expected the name of a token, not the token itself; GET /v1/whoami returns its name")
@@ -262,13 +278,5 @@ func (c *call) replyTokens(list admin.APITokenList, chosen []admin.APIToken, err
 	digests := digestsOf(chosen)
 	list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool { return !slices.Contains(digests, t.Digest) })
 	c.reply(http.StatusOK, "ok", wire.EncodePlain(list))
-	return nil
-}
-
-// fileTokens returns the credentials in this node's tokens file.
-func (c *call) fileTokens() []tokens.Credential {
-	if a, ok := c.Authenticator.(*TokenAuth); ok {
-		return a.Table().Credentials()
-	}
 	return nil
 }

@@ -25,6 +25,8 @@ func (s *scripted) ListAPITokens(ctx context.Context) (admin.APITokenList, error
 	return s.ChangeAPITokens(ctx, admin.APITokenChange{})
 }
 
+func (s *scripted) PrivateServices() []string { return nil }
+
 func (s *scripted) ChangeAPITokens(ctx context.Context, change admin.APITokenChange) (admin.APITokenList, error) {
 	list := admin.APITokenList{Now: at, Tokens: []admin.APIToken{{Name: "shop", Tenant: "acme", Roles: []string{"client"}, State: admin.APITokenActive}}}
 	if t := change.Create; t != nil {

@@ -31,6 +31,9 @@ func (c *call) importItems() error {
 		return err
 	}
 	r, err := wire.DecodeImport(data)
+	if err == nil {
+		err = c.checkImport(r)
+	}
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file stores the decisions of operators.
@@ -42,10 +43,11 @@ func (w *batchWriter) putDecision(d txDecision) {
 
 // DecisionQuery selects decisions.
 type DecisionQuery struct {
-	Tenant string    // "" for all tenants
-	ID     *onced.ID // only the decisions about this key; nil for all keys
-	Before uint64    // the Next of the previous page; 0 for the first page
-	Limit  int
+	Tenant  string    // "" for all tenants
+	Service string    // see ListQuery
+	ID      *onced.ID // only the decisions about this key; nil for all keys
+	Before  uint64    // the Next of the previous page; 0 for the first page
+	Limit   int
 }
 
 // DecisionPage is one page of decisions, newest first.
@@ -100,7 +102,7 @@ func (d *db) decisions(q DecisionQuery) (page DecisionPage, err error) {
 		if err != nil {
 			return page, err
 		}
-		if q.Tenant == "" || decision.Tenant == q.Tenant {
+		if (q.Tenant == "" || decision.Tenant == q.Tenant) && stored.InService(decision.Tenant, q.Service) {
 			page.Decisions = append(page.Decisions, *decision)
 		}
 	}

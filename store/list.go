@@ -12,19 +12,22 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/stored"
 )
 
 // ListQuery selects records.
 type ListQuery struct {
-	Tenant string   // "" for all tenants
-	Scope  *string  // nil for all scopes
-	Prefix string   // of the key
-	Exact  bool     // Prefix is the whole key
-	After  onced.ID // the Next of the previous page; an empty Tenant for the first page
-	Open   bool     // only records that are not settled (running or unknown); this does not read the others
+	Tenant string // "" for all tenants
+	// Service selects the tenants for which stored.InService is true. A page never names another one, not even in Next.
+	Service string
+	Scope   *string  // nil for all scopes
+	Prefix  string   // of the key
+	Exact   bool     // Prefix is the whole key
+	After   onced.ID // the Next of the previous page; an empty Tenant for the first page
+	Open    bool     // only records that are not settled (running or unknown); this does not read the others
 	// LabelValue selects the records from the index of labels, which can also have other values; "" for all records.
 	LabelValue string
-	Account    string // only tenants for which onced.IsTenantOf is true; "" for all
+	Account    string // only tenants for whose local name onced.IsTenantOf is true; "" for all
 	// IsAccounts narrows Account down. It gets only the tenants that pass that filter; nil for all of them.
 	IsAccounts func(tenant string) bool
 	// Markers selects markers (values that have a lease) instead of records. Scope, Prefix, and After are those of values.
@@ -37,6 +40,16 @@ type ListQuery struct {
 	Match func(*fsm.Row) bool
 	Limit int // the maximum number of records in the page
 	Work  int // the maximum number of records and scopes to read; 0 for 10,000
+
+	services []string // the result of Table.Services
+}
+
+// Services returns the names of the services that a query for a service covers. The service "" stands for all.
+func (t *Table) Services(service string) []string {
+	if service != "" {
+		return []string{service}
+	}
+	return append([]string{onced.DefaultService}, t.Meta().APITokens.PrivateServices()...)
 }
 
 // ListRow is a record of the table.
@@ -57,6 +70,7 @@ func (t *Table) List(q ListQuery) (ListPage, error) {
 	if q.Work <= 0 {
 		q.Work = 10_000
 	}
+	q.services = t.Services(q.Service)
 	var page ListPage
 	err := t.use(func(d *db) (err error) {
 		page, err = d.list(q)
@@ -112,15 +126,17 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 	page.Next = q.After
 	ok := iter.First()
 	for work := 0; ok; work++ {
-		if len(page.Rows) >= q.Limit || work >= q.Work {
-			page.More = true
-			return page, nil
-		}
 		id, err := decodeValueID(iter.Key()[len(space):])
 		if err != nil {
 			return page, err
 		}
-		page.Next = id // even if it does not match, so that each page makes progress
+		if stored.InService(id.Tenant, q.Service) { // Another service is skipped in one step.
+			if len(page.Rows) >= q.Limit || work >= q.Work {
+				page.More = true
+				return page, nil
+			}
+			page.Next = id // even if it does not match, so that each page makes progress
+		}
 		if next := q.skip(space, id); next != nil {
 			ok = iter.SeekGE(next)
 			continue
@@ -145,7 +161,7 @@ func (q ListQuery) matchesAccount(tenant string) bool {
 	if q.Account == "" {
 		return true
 	}
-	return onced.IsTenantOf(tenant, q.Account) && (q.IsAccounts == nil || q.IsAccounts(tenant))
+	return onced.IsTenantOf(onced.LocalTenant(tenant), q.Account) && (q.IsAccounts == nil || q.IsAccounts(tenant))
 }
 
 func (q ListQuery) matchesKey(key string) bool {
@@ -161,7 +177,9 @@ func (q ListQuery) bounds(space string) (lower, upper []byte) {
 	lower, upper = []byte(prefix+"\x00"), []byte(prefix+"\x01")
 	switch {
 	case q.Tenant == "":
-		prefix += onced.TenantPrefix(q.Account)
+		if len(q.services) == 1 {
+			prefix += onced.FullTenant(q.services[0], onced.TenantPrefix(q.Account))
+		}
 		lower, upper = []byte(prefix), []byte(prefix+"\xff")
 	case q.Scope != nil:
 		prefix += "\x00" + *q.Scope
@@ -176,11 +194,16 @@ func (q ListQuery) bounds(space string) (lower, upper []byte) {
 	return lower, upper
 }
 
-// skip returns where to continue after a record with another account, another scope, or a key that does not match: at a later
+// skip returns where to continue after a record with another service, account, or scope, or a key that does not match: at a later
 // key in the same scope, or at a later scope. It returns nil for a record that is not skipped.
 func (q ListQuery) skip(space string, id onced.ID) []byte {
-	if !q.matchesAccount(id.Tenant) {
-		return []byte(space + nextTenant(id.Tenant, q.Account))
+	switch isForeign := !stored.InService(id.Tenant, q.Service); {
+	case isForeign && onced.ServiceOf(id.Tenant) != "":
+		return []byte(space + onced.ServiceOf(id.Tenant) + "/\xff")
+	case isForeign:
+		return []byte(space + id.Tenant + "\x01")
+	case !q.matchesAccount(id.Tenant):
+		return []byte(space + q.nextTenant(id.Tenant))
 	}
 	next, inScope := id.Key, q.Scope == nil || id.Scope == *q.Scope
 	switch {
@@ -200,17 +223,19 @@ func (q ListQuery) skip(space string, id onced.ID) []byte {
 	return appendID([]byte(space), id)
 }
 
-// nextTenant returns where the tenants of an account can continue after one that belongs to another account.
-func nextTenant(after, account string) string {
-	next, hashed := "\xff", onced.TenantPrefix(account)+"@"
-	switch {
-	case strings.HasPrefix(after, hashed):
-		next = after + "\x01"
-	case after < hashed:
-		next = hashed
-	}
-	if after < account {
-		return min(next, account)
+// nextTenant returns where the tenants of the account can continue after one that belongs to another account.
+func (q ListQuery) nextTenant(after string) string {
+	next := "\xff"
+	for _, service := range q.services {
+		hashed := onced.FullTenant(service, onced.TenantPrefix(q.Account)+"@")
+		if strings.HasPrefix(after, hashed) {
+			return after + "\x01"
+		}
+		for _, start := range []string{hashed, onced.FullTenant(service, q.Account)} {
+			if after < start {
+				next = min(next, start)
+			}
+		}
 	}
 	return next
 }

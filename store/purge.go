@@ -323,6 +323,7 @@ func (t *Table) ScanDecisions(q ListQuery, fn func(number uint64, d *admin.Decis
 }
 
 func (t *Table) scanIDs(space byte, q ListQuery, read func(source, onced.ID, []byte) error) (next onced.ID, err error) {
+	q.services = t.Services(q.Service)
 	err = t.use(func(d *db) (err error) {
 		s := d.NewSnapshot()
 		defer func() { err = errors.Join(err, s.Close()) }()

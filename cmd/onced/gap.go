@@ -24,11 +24,16 @@ type gapCommand struct {
 type gapEnd struct {
 	cli.ClusterFlags
 	cli.ConfirmFlags
-	Digests []string `arg:"" optional:"" name:"digest" help:"The routes whose gap ends, from onced routes. Without them, all gaps end."`
+	Digests []string `arg:"" optional:"" name:"digest" help:"The routes whose gap ends, from onced routes. Without them, all gaps of the service end."`
 }
 
 // Run describes the consequences, asks for confirmation, and ends the gaps.
 func (c *gapEnd) Run(a *cli.App) error {
+	if len(c.Digests) == 0 {
+		if err := c.RequireService(a); err != nil {
+			return err
+		}
+	}
 	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
@@ -37,6 +42,9 @@ func (c *gapEnd) Run(a *cli.App) error {
 		confirmed, err := c.Confirm(a, &c.ClusterFlags, describeGapEnd(l, routes), "end the gap")
 		if err != nil {
 			return err
+		}
+		if len(c.Digests) > 0 {
+			c.Digests = digestsOf(routes)
 		}
 		if confirmed {
 			if err := c.end(ctx, table, l); err != nil {
@@ -67,7 +75,7 @@ func (c *gapEnd) choose(l *routelist.RouteList) ([]*routelist.RouteState, error)
 		}
 		return all, nil
 	}
-	routes, err := routesByDigest(l, c.Digests)
+	routes, err := routesByDigest(l, c.Digests, nil)
 	for _, s := range routes {
 		if !s.Gap.OpenAt(l.Now) && !slices.Contains(blind, s) {
 			return nil, cli.Refuse(fmt.Errorf("nothing was changed, because %s has no gap: onced routes shows which routes have one", s.ID))
@@ -85,7 +93,7 @@ func (c *gapEnd) end(ctx context.Context, table routelist.RouteTable, seen *rout
 	if l.Gap.Since > seen.Now || slices.ContainsFunc(l.Routes, func(s routelist.RouteState) bool { return s.Gap.Since > seen.Now }) {
 		return cli.Refuse(errors.New("nothing was changed, because another gap has opened in the meantime: run the command again"))
 	}
-	return table.EndGaps(ctx, c.Digests)
+	return table.EndGaps(ctx, c.Digests, c.ChosenService())
 }
 
 // describeGapEnd says which protection the routes lose.
@@ -160,7 +168,7 @@ func (c *gapStart) choose(l *routelist.RouteList) ([]*routelist.RouteState, erro
 		}
 		return routes, nil
 	}
-	routes, err := routesByDigest(l, c.Digests)
+	routes, err := routesByDigest(l, c.Digests, nil)
 	for _, s := range routes {
 		if s.Status != routelist.RouteActive {
 			return nil, cli.Refuse(fmt.Errorf("nothing was changed, because %s is %s: onced routes shows which routes are running", s.ID, s.Status))

@@ -74,14 +74,24 @@ func withRoutes(a *cli.App, c *cli.ClusterFlags, do func(context.Context, routel
 	})
 }
 
-// routesByDigest returns the routes that the arguments of a command name.
-func routesByDigest(l *routelist.RouteList, digests []string) ([]*routelist.RouteState, error) {
+// routesByDigest returns the routes that the arguments of a command name. A private gateway suggests its digests without their prefix.
+// If several services have such a digest, prefer decides. It can be nil.
+func routesByDigest(l *routelist.RouteList, digests []string, prefer func(*routelist.RouteState) bool) ([]*routelist.RouteState, error) {
+	var named []*routelist.RouteState
 	for _, digest := range digests {
-		if l.Find(digest) == nil {
+		found := cli.RoutesWhere(l, func(s *routelist.RouteState) bool { return s.ID == digest || onced.LocalTenant(s.ID) == digest })
+		if len(found) == 0 {
 			return nil, cli.Refuse(fmt.Errorf("the cluster knows no route with the digest %.40q: onced routes lists them", digest))
 		}
+		if len(found) > 1 && prefer != nil {
+			found = slices.DeleteFunc(found, func(s *routelist.RouteState) bool { return !prefer(s) })
+		}
+		if len(found) != 1 {
+			return nil, cli.Refuse(fmt.Errorf("several services have a route with the digest %s; choose one with --service", digest))
+		}
+		named = append(named, found[0])
 	}
-	return cli.RoutesWhere(l, func(s *routelist.RouteState) bool { return slices.Contains(digests, s.ID) }), nil
+	return cli.RoutesWhere(l, func(s *routelist.RouteState) bool { return slices.Contains(named, s) }), nil
 }
 
 func digestsOf(routes []*routelist.RouteState) (digests []string) {
@@ -132,11 +142,13 @@ type routesAccept struct {
 	cli.ClusterFlags
 	cli.ConfirmFlags
 	Digests []string `arg:"" optional:"" name:"digest" help:"The settings to accept, from onced routes. Without them, all changes that gateways ask for, except a return to retired settings."`
-	Service string   `placeholder:"NAME" help:"Only the changes of this service."`
+
+	service string // --service, which can also be the name that a gateway declares
 }
 
 // Run describes the consequences, asks for confirmation, and accepts the changes.
 func (c *routesAccept) Run(a *cli.App) error {
+	c.service, c.Service = c.Service, ""
 	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
@@ -218,18 +230,20 @@ func (c *routesAccept) choose(l *routelist.RouteList) ([]*routelist.RouteState, 
 		return c.chooseByDigest(l)
 	}
 	requested := cli.RoutesWhere(l, func(s *routelist.RouteState) bool {
-		return l.Requested(s) && (c.Service == "" || s.Service == c.Service)
+		return l.Requested(s) && c.selects(s)
 	})
 	routes := slices.DeleteFunc(slices.Clone(requested), func(s *routelist.RouteState) bool { return s.Status == routelist.RouteRetired })
 	switch {
-	case len(requested) == 0 && c.Service != "":
-		return nil, cli.Refuse(fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.Service))
+	case len(requested) == 0 && c.service != "":
+		return nil, cli.Refuse(fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.service))
 	case len(requested) == 0:
 		return nil, cli.Refuse(errors.New("nothing to accept: no gateway asks for a change that hides live keys; first reload or restart one with the new settings"))
 	case len(routes) == 0:
 		return nil, cli.Refuse(fmt.Errorf("nothing to accept: gateways ask only for retired settings, so give them the new ones; "+
 			"to go back instead, name the digests after onced routes accept: %s", listChoices(requested)))
-	case slices.ContainsFunc(routes, func(s *routelist.RouteState) bool { return s.Service != routes[0].Service }):
+	case slices.ContainsFunc(routes, func(s *routelist.RouteState) bool {
+		return s.Service != routes[0].Service || s.Private != routes[0].Private
+	}):
 		return nil, cli.Refuse(fmt.Errorf("several services ask for changes, so choose with --service NAME, or name the digests: %s", listChoices(routes)))
 	case routes[0].Service == "" && len(routes) > 1:
 		return nil, cli.Refuse(fmt.Errorf("gateways without a service name ask for several changes, which may belong to different services, "+
@@ -238,15 +252,20 @@ func (c *routesAccept) choose(l *routelist.RouteList) ([]*routelist.RouteState, 
 	return routes, checkCompeting(routes)
 }
 
+// selects reports whether a route fits --service.
+func (c *routesAccept) selects(s *routelist.RouteState) bool {
+	return stored.InService(s.ID, c.service) || s.Service == c.service
+}
+
 func (c *routesAccept) chooseByDigest(l *routelist.RouteList) ([]*routelist.RouteState, error) {
-	routes, err := routesByDigest(l, c.Digests)
+	routes, err := routesByDigest(l, c.Digests, c.selects)
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range routes {
 		switch {
-		case c.Service != "" && s.Service != c.Service:
-			return nil, cli.Refuse(fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.Service))
+		case !c.selects(s):
+			return nil, cli.Refuse(fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.service))
 		case len(l.Hides(s.Claim())) == 0:
 			return nil, cli.Refuse(fmt.Errorf("nothing to accept for %s: it is already accepted, or hides no live keys, so gateways can use it", s.ID))
 		}
@@ -257,7 +276,7 @@ func (c *routesAccept) chooseByDigest(l *routelist.RouteList) ([]*routelist.Rout
 // checkCompeting returns a refusal if a route occurs with different settings. routes must be ordered by service and name.
 func checkCompeting(routes []*routelist.RouteState) error {
 	for i, s := range routes[1:] {
-		if other := routes[i]; s.Service == other.Service && s.Name == other.Name && s.Service != "" {
+		if other := routes[i]; s.Service == other.Service && s.HasNameOf(&other.Route) && s.Service != "" {
 			return cli.Refuse(fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
 				"or name only one digest; onced routes --settings shows them",
 				cli.Printable(s.Title()), other.ID, s.ID, cli.Printable(stored.Options(strings.Join(s.Changes(&other.Route), " and ")))))

@@ -324,9 +324,17 @@ func (r *statusReport) printGroups(w io.Writer) {
 		fmt.Fprintf(w, "\n  %s · %s · %s to %s UTC\n  %s\n", english.Plural(g.Count, "key", ""), cmp.Or(cli.Printable(g.Route), "-"),
 			g.First.Time().Format(time.DateTime), g.Last.Time().Format(time.DateTime), cli.Printable(g.Reason))
 		if g.ID != "" {
-			fmt.Fprintln(w, "    onced keys list --all-tenants --group", cli.ShellQuote(g.ID))
+			fmt.Fprintln(w, "    onced keys list"+r.serviceFlag(g.Service), "--all-tenants --group", cli.ShellQuote(g.ID))
 		}
 	}
+}
+
+// serviceFlag returns the flag that chooses a private service, or the default one for "". It is "" if there is no choice.
+func (r *statusReport) serviceFlag(private string) string {
+	if len(r.Services.Private) == 0 {
+		return ""
+	}
+	return cli.ServiceFlag(cmp.Or(private, r.Services.DefaultName()))
 }
 
 // printByRoute prints the routes whose count is not 0. filter is the flag with which onced keys list shows their keys.

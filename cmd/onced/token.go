@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,24 +12,44 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/setupcmd"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
 
 type tokenCommand struct {
-	Create  tokenCreateCommand  `cmd:"" help:"Create an API token in a running cluster, and print it."`
-	List    tokenListCommand    `cmd:"" help:"Show the API tokens in the cluster."`
-	Revoke  tokenRevokeCommand  `cmd:"" help:"Revoke API tokens in the cluster. They stop working on all nodes within a second."`
-	Confirm tokenConfirmCommand `cmd:"" help:"Reactivate API tokens that a restore or a recovery has suspended."`
-	New     tokenNewCommand     `cmd:"" help:"Create an API token for the tokens file. The first line of the output is the token, the second is its line for the file."`
+	Create  tokenCreateCommand    `cmd:"" help:"Create an API token in a running cluster, and print it."`
+	List    tokenListCommand      `cmd:"" help:"Show the API tokens in the cluster."`
+	Revoke  tokenRevokeCommand    `cmd:"" help:"Revoke API tokens in the cluster. They stop working on all nodes within a second."`
+	Confirm tokenConfirmCommand   `cmd:"" help:"Reactivate API tokens that a restore or a recovery has suspended."`
+	Replace setupcmd.ReplaceToken `cmd:"" help:"Give a service in the setup folder a new API token that finds the same keys."`
+	New     tokenNewCommand       `cmd:"" help:"Create an API token for the tokens file. The first line of the output is the token, the second is its line for the file."`
 }
 
 type tokenNewCommand struct {
-	Tenant string `required:"" placeholder:"NAME" help:"Tenant of the calls without an account. It limits only the client and support roles. With the support role, * stands for all tenants."`
-	Role   string `required:"" placeholder:"ROLE,..." help:"client: use the tenant's keys. gateway: use the keys of all tenants. operator: also settle and delete them. admin: manage nodes and tokens. backup: make backups. support: only read keys. metrics: only read metrics."`
-	Name   string `placeholder:"NAME" help:"Owner of the token, for the audit log."`
+	Tenant  string `placeholder:"NAME" help:"Tenant of the calls without an account (required without --service). It limits only the client and support roles. With the support role, * stands for all tenants."`
+	Role    string `required:"" placeholder:"ROLE,..." help:"client: use the tenant's keys. gateway: use the keys of all tenants. operator: also settle and delete them. admin: manage nodes and tokens. backup: make backups. support: only read keys. metrics: only read metrics."`
+	Name    string `placeholder:"NAME" help:"Owner of the token, for the audit log."`
+	Service string `env:"-" placeholder:"NAME" help:"The private service whose keys the token uses."`
+	privateFlag
+}
+
+type privateFlag struct {
+	Private bool `env:"-" help:"Create --service as a private service, with its own keys. Leave this out when you replace a token."`
+}
+
+// tenantIn returns the full tenant for a token of a service. service and tenant can be "".
+func (f privateFlag) tenantIn(service, tenant string, roles tokens.Roles) (string, error) {
+	if service != "" && onced.ServiceOf(tenant) == "" && (tenant != "" || roles&tokens.RoleGateway != 0) {
+		tenant = onced.FullTenant(service, cmp.Or(tenant, tokens.FallbackTenant))
+	}
+	if !stored.InService(tenant, service) || f.Private && onced.ServiceOf(tenant) == "" {
+		return "", cli.Refuse(errors.New("the token of a private service needs --service with its name, and the role gateway or a --tenant of that service"))
+	}
+	return tenant, nil
 }
 
 // Run prints the token, which is not stored anywhere, and the line for the tokens file.
@@ -37,9 +58,18 @@ func (c *tokenNewCommand) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(fmt.Errorf("role: %w", err))
 	}
+	if c.Tenant, err = c.tenantIn(c.Service, c.Tenant, roles); err != nil {
+		return err
+	}
+	if c.Tenant == "" {
+		return cli.Refuse(errors.New("missing flags: --tenant=NAME"))
+	}
 	token, line, err := tokens.New(c.Tenant, roles, c.Name)
 	if err != nil {
 		return cli.Refuse(err)
+	}
+	if c.Private {
+		line = tokens.Credential{Name: cmp.Or(c.Name, onced.ServiceOf(c.Tenant)), Tenant: c.Tenant, Roles: roles, Creates: true}.Line(token)
 	}
 	_, err = fmt.Fprintf(a.Stdout, "%s\n%s\n", token, line)
 	noteUnlimitedRoles(a, tokens.Credential{Tenant: c.Tenant, Roles: roles})
@@ -50,7 +80,7 @@ func (c *tokenNewCommand) Run(a *cli.App) error {
 // valid if a script merges both outputs.
 func noteUnlimitedRoles(a *cli.App, c tokens.Credential) {
 	unlimited := c.Roles &^ (tokens.RoleClient | tokens.RoleSupport)
-	if unlimited == 0 {
+	if unlimited == 0 || onced.ServiceOf(c.Tenant) != "" {
 		return
 	}
 	note := fmt.Sprintf("# --tenant does not limit the role %s.", unlimited)
@@ -67,6 +97,7 @@ type tokenCreateCommand struct {
 	Role          string `required:"" placeholder:"ROLE,..." help:"Roles of the token: client, gateway, operator, admin, backup, support, or metrics. The client role requires --tenant. With the support role, --tenant limits the token to one tenant."`
 	DefaultTenant string `placeholder:"NAME" help:"Tenant of the calls without an account, for roles that reach all tenants. A replacement needs that of the old token."`
 	Expires       string `placeholder:"DURATION" help:"Time after which the token stops working, such as 12h or 90d (never)."`
+	privateFlag
 }
 
 // Run prints the token, of which the cluster stores only a digest.
@@ -84,10 +115,13 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 	if _, err := usertext.ParseDuration(c.Expires); err != nil && c.Expires != "" {
 		return cli.Refuse(fmt.Errorf("--expires: %w", err))
 	}
+	if err := c.chooseService(a, roles); err != nil {
+		return err
+	}
 	// Every attempt sends the same token, so that a lost response does no harm.
 	request := wire.TokenCreate{
 		Name: c.Name, Roles: roles.Names(), Tenant: c.Tenant, DefaultTenant: c.DefaultTenant,
-		ExpiresIn: c.Expires, Token: tokens.NewForCluster(),
+		ExpiresIn: c.Expires, Token: tokens.NewForCluster(), Private: c.Private,
 	}
 	var created wire.TokenCreated
 	if err := callCluster(a, c.ClusterFlags, http.MethodPost, "/v1/tokens", request, &created); err != nil {
@@ -103,6 +137,25 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 	fmt.Fprintf(a.Stderr, "Created the token %s. Roles: %s. Tenant: %s. Default tenant: %s. Expires: %s.\nIt cannot be shown again.\n",
 		c.Name, roles, tenantOfToken(created.APIToken), defaultTenantOf(created.APIToken), tokenTime(created.ExpiresAt))
 	return nil
+}
+
+// chooseService puts the token's tenant into --service.
+func (c *tokenCreateCommand) chooseService(a *cli.App, roles tokens.Roles) (err error) {
+	service, tenant := c.Service, &c.Tenant
+	if roles&tokens.ReachAllTenants != 0 {
+		tenant = &c.DefaultTenant
+	}
+	if c.Private {
+		c.Service = "" // The cluster does not know it yet.
+	} else if err := c.UseService(a); err != nil {
+		return err
+	}
+	if c.ChosenService() != onced.DefaultService {
+		*tenant, err = c.tenantIn(service, *tenant, roles)
+	} else if roles&tokens.RoleGateway != 0 {
+		*tenant = cmp.Or(*tenant, service) // The names of the default service are the tenants of its tokens.
+	}
+	return err
 }
 
 // warn points out where a new token may not do what its creator expects.
@@ -128,7 +181,7 @@ func defaultTenantOf(t admin.APIToken) string {
 func tenantOfToken(t admin.APIToken) string {
 	switch roles := tokens.CredentialOf(t).Roles; {
 	case t.Tenant == tokens.AllTenants, roles&tokens.ReachAllTenants != 0:
-		return "(all)"
+		return onced.FullTenant(onced.ServiceOf(cli.Printable(t.Tenant)), "(all)")
 	case roles&tokens.MayReadKeys == 0:
 		return "(none)"
 	}
@@ -148,13 +201,16 @@ type tokenListCommand struct {
 
 // Run prints the tokens in the cluster.
 func (c *tokenListCommand) Run(a *cli.App) error {
+	if err := c.UseService(a); err != nil {
+		return err
+	}
 	var list admin.APITokenList
 	if err := callCluster(a, c.ClusterFlags, http.MethodGet, "/v1/tokens", nil, &list); err != nil {
 		return err
 	}
-	if c.Tenant != "" {
-		list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool { return t.Tenant != c.Tenant })
-	}
+	list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool {
+		return c.Tenant != "" && t.Tenant != c.Tenant || !stored.InService(t.Tenant, c.ChosenService())
+	})
 	return printTokens(a, &c.ClusterFlags, list, "No tokens found. The list does not include those in the tokens file.")
 }
 

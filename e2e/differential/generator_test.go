@@ -214,7 +214,9 @@ func (g *generator) orStep(id onced.ID) onced.ID {
 func (g *generator) related(id onced.ID) []onced.ID {
 	ids := append(g.row(id).StepIDs(id), id)
 	if s := g.requests[id].WithDefaults().Subject; s.HasOrder() {
-		ids = append(ids, fsm.OrderID(s))
+		order := fsm.GuardID(id.Tenant, s, s.Pays.Guard()) // fsm.OrderID has other parameters in 1.3.0.
+		order.Scope = fsm.OrderScope
+		ids = append(ids, order)
 	}
 	return ids
 }

@@ -577,9 +577,10 @@ func (*Command_ChangeMemory) isCommand_Kind() {}
 type ChangeAPITokens struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Who           string                 `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
-	Create        *APIToken              `protobuf:"bytes,2,opt,name=create,proto3" json:"create,omitempty"`   // has no effect if a live token has the name, or if there are too many
-	Revoke        [][]byte               `protobuf:"bytes,3,rep,name=revoke,proto3" json:"revoke,omitempty"`   // digests
-	Confirm       [][]byte               `protobuf:"bytes,4,rep,name=confirm,proto3" json:"confirm,omitempty"` // digests
+	Create        *APIToken              `protobuf:"bytes,2,opt,name=create,proto3" json:"create,omitempty"`                           // has no effect if a live token has the name, or if there are too many
+	Revoke        [][]byte               `protobuf:"bytes,3,rep,name=revoke,proto3" json:"revoke,omitempty"`                           // digests
+	Confirm       [][]byte               `protobuf:"bytes,4,rep,name=confirm,proto3" json:"confirm,omitempty"`                         // digests
+	AddService    string                 `protobuf:"bytes,5,opt,name=add_service,json=addService,proto3" json:"add_service,omitempty"` // a private service; needs feature level 14
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -640,6 +641,13 @@ func (x *ChangeAPITokens) GetConfirm() [][]byte {
 		return x.Confirm
 	}
 	return nil
+}
+
+func (x *ChangeAPITokens) GetAddService() string {
+	if x != nil {
+		return x.AddService
+	}
+	return ""
 }
 
 // APIToken describes a new token of the API.
@@ -3353,6 +3361,7 @@ type ChangeRoutes struct {
 	EndAllGaps    bool                   `protobuf:"varint,5,opt,name=end_all_gaps,json=endAllGaps,proto3" json:"end_all_gaps,omitempty"`
 	LostKeysOf    string                 `protobuf:"bytes,6,opt,name=lost_keys_of,json=lostKeysOf,proto3" json:"lost_keys_of,omitempty"` // the member that reports lost keys
 	StartGap      []string               `protobuf:"bytes,7,rep,name=start_gap,json=startGap,proto3" json:"start_gap,omitempty"`         // digests; needs feature level 12
+	EndGapsOf     string                 `protobuf:"bytes,8,opt,name=end_gaps_of,json=endGapsOf,proto3" json:"end_gaps_of,omitempty"`    // a service; needs feature level 14
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3436,24 +3445,32 @@ func (x *ChangeRoutes) GetStartGap() []string {
 	return nil
 }
 
+func (x *ChangeRoutes) GetEndGapsOf() string {
+	if x != nil {
+		return x.EndGapsOf
+	}
+	return ""
+}
+
 // Claim is a onced.RouteClaim.
 type Claim struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Match         string                 `protobuf:"bytes,3,opt,name=match,proto3" json:"match,omitempty"`
-	Settings      []*Setting             `protobuf:"bytes,4,rep,name=settings,proto3" json:"settings,omitempty"`
-	Purpose       string                 `protobuf:"bytes,5,opt,name=purpose,proto3" json:"purpose,omitempty"`
-	Replaces      []string               `protobuf:"bytes,6,rep,name=replaces,proto3" json:"replaces,omitempty"`
-	Lookup        bool                   `protobuf:"varint,7,opt,name=lookup,proto3" json:"lookup,omitempty"`
-	RetentionMs   int64                  `protobuf:"varint,8,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
-	LeaseMs       int64                  `protobuf:"varint,9,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
-	TimeoutMs     int64                  `protobuf:"varint,10,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	ProbeAfterMs  int64                  `protobuf:"varint,11,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"`
-	HasOlderKeys  bool                   `protobuf:"varint,12,opt,name=has_older_keys,json=hasOlderKeys,proto3" json:"has_older_keys,omitempty"` // the table has live keys of the route from before its first claim
-	SharedLookup  bool                   `protobuf:"varint,13,opt,name=shared_lookup,json=sharedLookup,proto3" json:"shared_lookup,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Match          string                 `protobuf:"bytes,3,opt,name=match,proto3" json:"match,omitempty"`
+	Settings       []*Setting             `protobuf:"bytes,4,rep,name=settings,proto3" json:"settings,omitempty"`
+	Purpose        string                 `protobuf:"bytes,5,opt,name=purpose,proto3" json:"purpose,omitempty"`
+	Replaces       []string               `protobuf:"bytes,6,rep,name=replaces,proto3" json:"replaces,omitempty"`
+	Lookup         bool                   `protobuf:"varint,7,opt,name=lookup,proto3" json:"lookup,omitempty"`
+	RetentionMs    int64                  `protobuf:"varint,8,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	LeaseMs        int64                  `protobuf:"varint,9,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	TimeoutMs      int64                  `protobuf:"varint,10,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	ProbeAfterMs   int64                  `protobuf:"varint,11,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"`
+	HasOlderKeys   bool                   `protobuf:"varint,12,opt,name=has_older_keys,json=hasOlderKeys,proto3" json:"has_older_keys,omitempty"` // the table has live keys of the route from before its first claim
+	SharedLookup   bool                   `protobuf:"varint,13,opt,name=shared_lookup,json=sharedLookup,proto3" json:"shared_lookup,omitempty"`
+	PrivateService string                 `protobuf:"bytes,14,opt,name=private_service,json=privateService,proto3" json:"private_service,omitempty"` // needs feature level 14
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Claim) Reset() {
@@ -3575,6 +3592,13 @@ func (x *Claim) GetSharedLookup() bool {
 		return x.SharedLookup
 	}
 	return false
+}
+
+func (x *Claim) GetPrivateService() string {
+	if x != nil {
+		return x.PrivateService
+	}
+	return ""
 }
 
 // Setting is a onced.RouteSetting, or a label.
@@ -4022,12 +4046,14 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x11change_api_tokens\x18\x17 \x01(\v2!.onced.command.v1.ChangeAPITokensH\x00R\x0fchangeApiTokens\x12E\n" +
 	"\rchange_memory\x18\x18 \x01(\v2\x1e.onced.command.v1.ChangeMemoryH\x00R\fchangeMemory\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
-	"\x04kind\"\x89\x01\n" +
+	"\x04kind\"\xaa\x01\n" +
 	"\x0fChangeAPITokens\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x122\n" +
 	"\x06create\x18\x02 \x01(\v2\x1a.onced.command.v1.APITokenR\x06create\x12\x16\n" +
 	"\x06revoke\x18\x03 \x03(\fR\x06revoke\x12\x18\n" +
-	"\aconfirm\x18\x04 \x03(\fR\aconfirm\"\x88\x01\n" +
+	"\aconfirm\x18\x04 \x03(\fR\aconfirm\x12\x1f\n" +
+	"\vadd_service\x18\x05 \x01(\tR\n" +
+	"addService\"\x88\x01\n" +
 	"\bAPIToken\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -4261,7 +4287,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\tstep_seed\x18\b \x01(\tR\bstepSeed\x12*\n" +
 	"\x11ran_outside_steps\x18\t \x01(\bR\x0franOutsideSteps\x12\x10\n" +
 	"\x03tag\x18\n" +
-	" \x01(\tR\x03tag\"\xf5\x01\n" +
+	" \x01(\tR\x03tag\"\x95\x02\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
 	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
@@ -4271,7 +4297,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"endAllGaps\x12 \n" +
 	"\flost_keys_of\x18\x06 \x01(\tR\n" +
 	"lostKeysOf\x12\x1b\n" +
-	"\tstart_gap\x18\a \x03(\tR\bstartGap\"\x9e\x03\n" +
+	"\tstart_gap\x18\a \x03(\tR\bstartGap\x12\x1e\n" +
+	"\vend_gaps_of\x18\b \x01(\tR\tendGapsOf\"\xc7\x03\n" +
 	"\x05Claim\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -4287,7 +4314,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	" \x01(\x03R\ttimeoutMs\x12$\n" +
 	"\x0eprobe_after_ms\x18\v \x01(\x03R\fprobeAfterMs\x12$\n" +
 	"\x0ehas_older_keys\x18\f \x01(\bR\fhasOlderKeys\x12#\n" +
-	"\rshared_lookup\x18\r \x01(\bR\fsharedLookup\"3\n" +
+	"\rshared_lookup\x18\r \x01(\bR\fsharedLookup\x12'\n" +
+	"\x0fprivate_service\x18\x0e \x01(\tR\x0eprivateService\"3\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\xab\x01\n" +

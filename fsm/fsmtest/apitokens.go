@@ -30,6 +30,13 @@ func (a apiTokens) ChangeAPITokens(ctx context.Context, change admin.APITokenCha
 	return tokens.At(now), err
 }
 
+// PrivateServices implements admin.APITokens.
+func (a apiTokens) PrivateServices() []string {
+	a.k.mu.Lock()
+	defer a.k.mu.Unlock()
+	return a.k.table.Meta().APITokens.PrivateServices()
+}
+
 func (a apiTokens) change(ctx context.Context, change admin.APITokenChange) (*fsm.APITokens, onced.Instant, error) {
 	result, _, err := a.k.apply(ctx, fsm.APITokensCommand(change))
 	a.k.mu.Lock()

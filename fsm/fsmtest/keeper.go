@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/redistable"
+	"github.com/onced/onced/internal/stored"
 )
 
 // Keeper is a onced.Keeper and a redistable.Values in memory. It is safe for concurrent use and runs one call at a time.
@@ -238,7 +239,7 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 	var last string // the position of the page's last record
 	for _, id := range k.table.IDs() {
 		position := id.Tenant + "\x00" + id.Scope + "\x00" + string(id.Key)
-		if !r.AllTenants && id.Tenant != r.Tenant || r.Cursor != "" && position <= string(after) ||
+		if !r.AllTenants && id.Tenant != r.Tenant || !stored.InService(id.Tenant, r.OfService) || r.Cursor != "" && position <= string(after) ||
 			!strings.HasPrefix(string(id.Key), r.Prefix) || r.Scope != nil && *r.Scope != id.Scope || r.Digest != "" && r.Digest != id.Digest() {
 			continue
 		}

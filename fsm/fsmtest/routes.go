@@ -3,6 +3,7 @@ package fsmtest
 import (
 	"context"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/routetable"
@@ -23,11 +24,11 @@ func (k *Keeper) Routes() routelist.RouteTable {
 	}}
 }
 
-func (k *Keeper) scan(openOnly bool, visit func(*fsm.Row) bool) error {
+func (k *Keeper) scan(openOnly bool, visit func(onced.ID, *fsm.Row) bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, row := range k.table.rows {
-		if (!openOnly || row.IsOpen()) && !visit(row) {
+	for id, row := range k.table.rows {
+		if (!openOnly || row.IsOpen()) && !visit(id, row) {
 			break
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // IncidentID names the value that has the Incident in JSON. As a value, it reaches every node of every release through the
 // log, in order with the verdict. Its scope is no database, so the Redis port cannot reach it.
-var IncidentID = onced.ID{Tenant: "onced:cluster", Scope: stored.InternalScope, Key: "incident"}
+var IncidentID = onced.ID{Tenant: stored.ClusterTenant, Scope: stored.InternalScope, Key: "incident"}
 
 // Guide explains what to do after an incident.
 const Guide = "docs/backup.md#tables-differ"

@@ -98,7 +98,7 @@ func TestGuardInheritsKeysAndGap(t *testing.T) {
 	if s := w.list().Find(guarded.Digest()); s.Gap != gap || s.LiveUntil < gap.Until {
 		t.Errorf("got %+v, want the gap %+v", s, gap)
 	}
-	if err := w.Routes().EndGaps(t.Context(), []string{guarded.Digest()}); err != nil {
+	if err := w.Routes().EndGaps(t.Context(), []string{guarded.Digest()}, ""); err != nil {
 		t.Fatal(err)
 	}
 	w.keepClaiming(4*time.Minute, guarded)

@@ -21,7 +21,7 @@ type Table struct {
 	// Submit applies a command.
 	Submit func(ctx context.Context, c *command.Command) (fsm.Result, error)
 	// Scan calls visit with each row, or with each row that is not settled, until visit returns false.
-	Scan func(openOnly bool, visit func(*fsm.Row) bool) error
+	Scan func(openOnly bool, visit func(onced.ID, *fsm.Row) bool) error
 }
 
 var _ routelist.RouteTable = Table{}
@@ -44,6 +44,14 @@ func (t Table) ClaimRoutes(ctx context.Context, claims []routelist.RouteClaim) (
 	list := meta.RouteList()
 	if err != nil || !list.Checked {
 		return list, err
+	}
+	for _, c := range claims {
+		if list.Find(c.Digest()) != nil {
+			continue
+		}
+		if err := list.CheckMove(c.Route); err != nil {
+			return routelist.RouteList{}, err
+		}
 	}
 	change := fsm.ClaimChange(claims)
 	if change.HasLiveKeys, err = t.withUnseenKeys(&list, claims); err == nil {
@@ -84,9 +92,9 @@ func (t Table) withUnseenKeys(l *routelist.RouteList, claims []routelist.RouteCl
 			break
 		}
 		rows := 0
-		err = t.Scan(openOnly, func(row *fsm.Row) bool {
+		err = t.Scan(openOnly, func(id onced.ID, row *fsm.Row) bool {
 			idle = slices.DeleteFunc(idle, func(p pair) bool {
-				found := isLive(l, row) && isHidden(l, row, p.rival, p.next)
+				found := isLive(l, id, row, p.next) && isHidden(l, row, p.rival, p.next)
 				if found {
 					digests = append(digests, p.rival.ID)
 				}
@@ -112,18 +120,19 @@ func (t Table) findOlderKeys(l *routelist.RouteList, claims []routelist.RouteCla
 		return nil
 	}
 	rows := 0
-	return t.Scan(false, func(row *fsm.Row) bool {
+	return t.Scan(false, func(id onced.ID, row *fsm.Row) bool {
 		rows++
 		open = slices.DeleteFunc(open, func(i int) bool {
-			change.Claims[i].HasOlderKeys = rows > maxScan || isLive(l, row) && belongsTo(l, row, &claims[i].Route)
+			change.Claims[i].HasOlderKeys = rows > maxScan || isLive(l, id, row, &claims[i].Route) && belongsTo(l, row, &claims[i].Route)
 			return change.Claims[i].HasOlderKeys
 		})
 		return len(open) > 0
 	})
 }
 
-func isLive(l *routelist.RouteList, row *fsm.Row) bool {
-	return row.StateAt(int64(l.Now)) != onced.StateAbsent
+// isLive reports whether a row is a live key in the service of a route.
+func isLive(l *routelist.RouteList, id onced.ID, row *fsm.Row, r *routelist.Route) bool {
+	return onced.ServiceOf(id.Tenant) == r.Private && row.StateAt(int64(l.Now)) != onced.StateAbsent
 }
 
 // isHidden reports whether a row belongs to old, and the settings of next would hide it.
@@ -211,11 +220,11 @@ func (t Table) count(ctx context.Context, l *routelist.RouteList, hidden [][]*ro
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	return t.Scan(false, func(row *fsm.Row) bool {
+	return t.Scan(false, func(id onced.ID, row *fsm.Row) bool {
 		late := ctx.Err() != nil
 		for i := range all {
 			wrote := func(s *routelist.RouteState) bool { return isHidden(l, row, s, &all[i].Route.Route) }
-			if all[i].AtLeast = late; isLive(l, row) && slices.ContainsFunc(hidden[i], wrote) {
+			if all[i].AtLeast = late; isLive(l, id, row, &all[i].Route.Route) && slices.ContainsFunc(hidden[i], wrote) {
 				all[i].HiddenKeys++
 			}
 		}
@@ -232,11 +241,14 @@ func (t Table) StartGaps(ctx context.Context, digests []string) error {
 }
 
 // EndGaps implements routelist.RouteTable.
-func (t Table) EndGaps(ctx context.Context, digests []string) error {
+func (t Table) EndGaps(ctx context.Context, digests []string, service string) error {
+	if len(digests) == 0 {
+		return t.submit(ctx, &command.ChangeRoutes{EndGapsOf: service, EndAllGaps: service == ""})
+	}
 	if err := routelist.ValidateDigests(digests); err != nil {
 		return err
 	}
-	return t.submit(ctx, &command.ChangeRoutes{EndGap: digests, EndAllGaps: len(digests) == 0})
+	return t.submit(ctx, &command.ChangeRoutes{EndGap: digests})
 }
 
 func (t Table) submit(ctx context.Context, change *command.ChangeRoutes) error {

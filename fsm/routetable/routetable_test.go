@@ -261,7 +261,7 @@ func TestConflictWithOlderRecord(t *testing.T) {
 	next.Settings = append(slices.Clone(old.Settings), routelist.RouteSetting{Name: "fingerprint", Value: "raw"})
 	w.expectClaim(next, false)
 	w.accept(false, next)
-	if err := w.Routes().EndGaps(t.Context(), nil); err != nil {
+	if err := w.Routes().EndGaps(t.Context(), nil, ""); err != nil {
 		t.Fatal(err)
 	}
 	w.expectRefusal(request(next, "k"), onced.CodeConflict, onced.RetryStop)
@@ -344,14 +344,14 @@ func TestGapAfterRestore(t *testing.T) {
 	if g := w.list().Gap; g.Cause != routelist.GapRestore || g.Since != began || g.Until != g.QuietAt.Add(retention) {
 		t.Errorf("the cluster has the gap %+v", g)
 	}
-	if err := w.Routes().EndGaps(t.Context(), []string{unknown.Digest()}); err != nil {
+	if err := w.Routes().EndGaps(t.Context(), []string{unknown.Digest()}, ""); err != nil {
 		t.Fatal(err)
 	}
 	w.expectClaim(unknown, true)
 	if w.reserve(request(unknown, "k2")).GapQuietAt != 0 || w.reserve(request(known, "k2")).GapQuietAt == 0 {
 		t.Error("the wrong gap has ended")
 	}
-	if err := w.Routes().EndGaps(t.Context(), nil); err != nil {
+	if err := w.Routes().EndGaps(t.Context(), nil, ""); err != nil {
 		t.Fatal(err)
 	}
 	late := route("late", "late")

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"crypto/sha256"
+	"slices"
 
 	"github.com/onced/onced"
 )
@@ -18,6 +19,36 @@ type APITokens interface {
 	// ChangeAPITokens makes a change, and returns the tokens afterward. They show whether a new token was refused, because
 	// a live token has its name or because there are too many.
 	ChangeAPITokens(ctx context.Context, change APITokenChange) (APITokenList, error)
+	// PrivateServices returns those in this node's table, without waiting. It is current after either of the last two calls.
+	PrivateServices() []string
+}
+
+// ServiceLevel is the feature level from which a cluster can have private services (spec §3.22).
+const ServiceLevel = 14
+
+// Services are the services of a cluster. They are zero if there is only one.
+type Services struct {
+	Default []string `json:"default"` // the tenants of the default service's gateways and libraries in the tokens file
+	Private []string `json:"private"`
+}
+
+// DefaultName returns how operators know the default service. If programs with several names share it, none stands for all.
+func (s Services) DefaultName() string {
+	if len(s.Default) == 1 {
+		return s.Default[0]
+	}
+	return onced.DefaultService
+}
+
+// Find returns the private service or the onced.DefaultService that has a name, or "".
+func (s Services) Find(name string) string {
+	switch {
+	case slices.Contains(s.Private, name):
+		return name
+	case name == s.DefaultName() || name == onced.DefaultService:
+		return onced.DefaultService
+	}
+	return ""
 }
 
 // MaxAPITokens limits the tokens in a cluster. At the limit, a new token replaces the oldest one that is not live.
@@ -74,4 +105,6 @@ type APITokenChange struct {
 	Create  *APIToken     // with its Digest, Name, Tenant, Roles, and ExpiresAt; nil = none
 	Revoke  []TokenDigest // live tokens that end for good
 	Confirm []TokenDigest // suspended tokens that become active
+	// AddService is a private service to create. It excludes the other changes.
+	AddService string
 }

@@ -55,7 +55,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.addProblem("%s is down: start it again, or replace it if its disk is lost", m.ID)
 		}
 	}
-	problems, hints := s.Routes.Assess()
+	problems, hints := s.Routes.Assess(s.Services.Private...)
 	s.Problems = append(s.Problems, problems...)
 	s.Hints = append(s.Hints, hints...)
 	s.checkReloads()

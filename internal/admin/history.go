@@ -70,6 +70,7 @@ const (
 type ListDecisionsRequest struct {
 	Tenant     string
 	AllTenants bool   // list the decisions of every tenant; Tenant must be ""
+	OfService  string // see onced.ListRequest
 	Limit      int    // 0 = DefaultListLimit
 	Cursor     string // the previous page's NextCursor
 }

@@ -45,6 +45,7 @@ type Memory interface {
 type MemoryQuery struct {
 	Tenant     string
 	AllTenants bool   // Tenant must be ""
+	OfService  string // see onced.ListRequest
 	ID         string // a key, or the ID that it was derived from, in any scope
 	Value      string // of the label of a once_per
 	Label      string // the name of that label; "" = any
@@ -83,7 +84,7 @@ func CountGuards(operations []RememberedOperation) int {
 
 // The items with memos, and the decisions about them, have this tenant and scope.
 const (
-	MemoTenant = "onced:cluster"
+	MemoTenant = stored.ClusterTenant
 	MemoScope  = "onced:remembered"
 )
 

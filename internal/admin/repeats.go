@@ -29,7 +29,7 @@ func MarkRepeats(records []onced.Record, value string) {
 // isLike reports whether both records are the same kind of operation for the thing that value identifies. A guard knows that
 // best. Without one, another value of any label makes them different things.
 func isLike(r, other *onced.Record, value string) bool {
-	if r.Subject == nil || other.Subject == nil {
+	if r.Subject == nil || other.Subject == nil || onced.ServiceOf(r.Tenant) != onced.ServiceOf(other.Tenant) {
 		return false
 	}
 	a, b := r.Subject, other.Subject

@@ -22,6 +22,7 @@ type SearchRequest struct {
 	ID         string // a key, one of its parts, or all of its parts with a space between them
 	Tenant     string
 	AllTenants bool    // search every tenant; Tenant must be ""
+	OfService  string  // see onced.ListRequest
 	Scope      *string // nil = all scopes
 	Limit      int     // 0 = DefaultListLimit
 	Cursor     string  // the previous page's NextCursor

@@ -32,6 +32,8 @@ type ClusterStatus struct {
 
 	Remembered *MemoryStatus `json:"remembered,omitempty"` // nil below MemoryLevel
 
+	Services Services `json:"services,omitzero"`
+
 	// Assess sets these fields.
 	Health   Health   `json:"health"`
 	Problems []string `json:"problems"` // each problem and how to fix it
@@ -82,6 +84,8 @@ type UnknownGroup struct {
 	Count  int           `json:"count"`
 	First  onced.Instant `json:"first"` // the first use of the oldest key
 	Last   onced.Instant `json:"last"`  // the first use of the newest key
+
+	Service string `json:"private_service,omitzero"`
 }
 
 // UnconfirmedOrders describes the interrupted attempts that the answer OrderPaid has completed. Their orders are paid, but the

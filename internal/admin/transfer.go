@@ -191,7 +191,7 @@ func (i *Item) Validate() error {
 	case i.Subject != nil || i.Declined || i.Allowed || i.OrderStatus != "":
 		return onced.Problemf(onced.CodeInvalidRequest, "a value cannot have labels or guards")
 	}
-	return cmp.Or(onced.CheckTenant(i.Tenant), onced.CheckDatabase(i.Scope), redistable.CheckValueKey(string(i.Key)))
+	return cmp.Or(onced.CheckFullTenant(i.Tenant), onced.CheckDatabase(i.Scope), redistable.CheckValueKey(string(i.Key)))
 }
 
 func (i *Item) validateRecord() error {

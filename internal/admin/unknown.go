@@ -105,7 +105,7 @@ func HasLookup(r onced.Record) bool { return r.Lookup != nil && r.Lookup.Name !=
 // kind is what the keys of a group have in common. Nodes and commands of different releases must agree on its digest.
 type kind struct {
 	route, reason string
-	routeDigest   string // tells services apart
+	routeDigest   string // tells services apart; in a private one, it has that prefix even without a route
 	lookup        bool
 	unfinished    bool
 }
@@ -118,7 +118,8 @@ func kindOf(r onced.Record) kind {
 	if MayBeOlder(r) {
 		reason += " (can be older, because of an import or a gap)"
 	}
-	return kind{r.Route, reason, r.RouteDigest, HasLookup(r), r.Unfinished || r.Operation != nil}
+	digest := onced.FullTenant(onced.ServiceOf(r.Tenant), onced.LocalTenant(r.RouteDigest))
+	return kind{r.Route, reason, digest, HasLookup(r), r.Unfinished || r.Operation != nil}
 }
 
 func (k kind) digest() string {
@@ -174,7 +175,9 @@ func (g *UnknownGroups) List() (groups []UnknownGroup) {
 				continue
 			}
 			id := GroupSelector{k.digest(), s}.String()
-			groups = append(groups, UnknownGroup{ID: id, Route: k.route, Reason: k.reason, Count: s.count, First: s.first, Last: s.last})
+			groups = append(groups, UnknownGroup{
+				ID: id, Service: onced.ServiceOf(k.routeDigest), Route: k.route, Reason: k.reason, Count: s.count, First: s.first, Last: s.last,
+			})
 			s = span{}
 		}
 	}

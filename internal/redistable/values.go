@@ -155,7 +155,7 @@ func (r ReadValuesRequest) Validate() error {
 }
 
 func checkValues(tenant, scope string) error {
-	if err := onced.CheckTenant(tenant); err != nil {
+	if err := onced.CheckFullTenant(tenant); err != nil {
 		return err
 	}
 	return onced.CheckScope(scope)
@@ -200,7 +200,7 @@ func (r ResolveMarkerRequest) Validate() error {
 	if r.Value != nil && !utf8.ValidString(*r.Value) {
 		return onced.Problemf(onced.CodeInvalidRequest, "the value is not valid UTF-8")
 	}
-	return cmp.Or(onced.CheckTenant(r.Tenant), onced.CheckToken("token", r.Token, false),
+	return cmp.Or(onced.CheckFullTenant(r.Tenant), onced.CheckToken("token", r.Token, false),
 		onced.CheckText("who", r.Who, onced.MaxReason), onced.CheckText("reason", r.Reason, onced.MaxReason))
 }
 

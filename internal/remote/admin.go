@@ -53,7 +53,7 @@ func (c *Client) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRe
 	case r.AllTenants:
 		tenant = ""
 	}
-	q := &request{method: http.MethodPost, path: "/v1/erase", tenant: tenant, body: wire.EncodeErase(r)}
+	q := &request{method: http.MethodPost, path: "/v1/erase", tenant: tenant, service: r.OfService, body: wire.EncodeErase(r)}
 	return doAndDecode(ctx, c, q, wire.DecodeErased)
 }
 
@@ -128,9 +128,9 @@ func (c *Client) AcceptRoutes(ctx context.Context, r routelist.AcceptRequest) ([
 }
 
 // EndGaps implements routelist.RouteTable.
-func (c *Client) EndGaps(ctx context.Context, digests []string) error {
+func (c *Client) EndGaps(ctx context.Context, digests []string, service string) error {
 	body := wire.EncodePlain(wire.GapEnd{Digests: digests, All: len(digests) == 0})
-	return c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/gap/end", body: body}, &struct{}{})
+	return c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/gap/end", service: service, body: body}, &struct{}{})
 }
 
 func (c *Client) doPlain(ctx context.Context, r *request, result any) error {
@@ -175,5 +175,5 @@ func (c *Client) callRemembered(ctx context.Context, method string, q admin.Memo
 			query.Set(name, value)
 		}
 	}
-	return doAndDecode(ctx, c, &request{method: method, path: "/v1/remembered?" + query.Encode(), tenant: tenant}, wire.DecodeRemembered)
+	return doAndDecode(ctx, c, &request{method: method, path: "/v1/remembered?" + query.Encode(), tenant: tenant, service: q.OfService}, wire.DecodeRemembered)
 }

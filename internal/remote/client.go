@@ -31,6 +31,7 @@ type Config struct {
 	ClusterID        string
 	RootCAs          *x509.CertPool
 	Tenant           string
+	Service          string // for wire.ServiceHeader; "" = none
 	Timeout          time.Duration
 	TryTimeout       time.Duration
 	Rounds           int
@@ -66,7 +67,7 @@ func (c Config) check() error {
 		return errors.New("a timeout or limit is negative")
 	}
 	if c.Tenant != "" {
-		if err := onced.CheckTenant(c.Tenant); err != nil {
+		if err := onced.CheckFullTenant(c.Tenant); err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
 		}
 	}

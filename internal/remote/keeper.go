@@ -184,7 +184,7 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	if r.State != onced.StateAbsent {
 		query.Set("state", r.State.String())
 	}
-	return doAndDecode(ctx, c, &request{method: http.MethodGet, path: path + "?" + query.Encode(), tenant: tenant}, wire.DecodeList)
+	return doAndDecode(ctx, c, &request{method: http.MethodGet, path: path + "?" + query.Encode(), tenant: tenant, service: r.OfService}, wire.DecodeList)
 }
 
 // pageQuery returns the parameters that all lists have.
@@ -252,7 +252,7 @@ func (c *Client) tenantOf(name string) (string, error) {
 	if name == "" {
 		return c.Tenant, nil
 	}
-	return name, onced.CheckTenant(name)
+	return name, onced.CheckFullTenant(name)
 }
 
 const (

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,11 +23,12 @@ import (
 
 // request is an API request that can be sent to any node, and more than once.
 type request struct {
-	method string
-	path   string // with the query
-	tenant string
-	route  string // the digest of a gateway's route
-	body   []byte
+	method  string
+	path    string // with the query
+	tenant  string
+	service string // replaces Config.Service
+	route   string // the digest of a gateway's route
+	body    []byte
 
 	once      bool // do not repeat the request if a part of it may have been sent
 	unlimited bool // ignore Config.Rounds
@@ -186,6 +188,9 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	}
 	if r.tenant != "" {
 		hr.Header.Set("Onced-Tenant", r.tenant)
+	}
+	if service := cmp.Or(r.service, c.Service); service != "" {
+		hr.Header.Set(wire.ServiceHeader, service)
 	}
 	if r.route != "" {
 		hr.Header.Set(wire.RouteHeader, r.route)

@@ -16,8 +16,8 @@ import (
 const maxRouteTexts = 5
 
 // Assess describes the routes that need an operator, and the gaps. A gap is no problem, because it follows every restore.
-// l can be nil.
-func (l *RouteList) Assess() (problems, hints []string) {
+// l can be nil. private are the cluster's private services.
+func (l *RouteList) Assess(private ...string) (problems, hints []string) {
 	if l == nil {
 		return nil, nil
 	}
@@ -44,7 +44,7 @@ func (l *RouteList) Assess() (problems, hints []string) {
 	if blind := l.ExplainBlindGuards(); blind != "" {
 		hints = append(hints, reports.HintWarning+blind)
 	}
-	return problems, slices.Concat(hints, l.explainOrdersInGap(), l.explainGaps(), limitTexts(waiting, "reloads were refused"), limitTexts(doubts, "routes may hide live keys"))
+	return problems, slices.Concat(hints, l.explainOrdersInGap(), l.explainGaps(private), limitTexts(waiting, "reloads were refused"), limitTexts(doubts, "routes may hide live keys"))
 }
 
 // Doubtful returns the running routes for which MayHide finds others. Of two that find each other, it returns the one that
@@ -118,7 +118,7 @@ var gapReasons = map[GapCause]string{
 }
 
 // explainGaps says which gaps are open, what they do not protect, and what an operator can do.
-func (l *RouteList) explainGaps() (hints []string) {
+func (l *RouteList) explainGaps(private []string) (hints []string) {
 	routes := l.InGap()
 	if l.Gap.Cause == "" && len(routes) == 0 {
 		return nil
@@ -156,7 +156,16 @@ func (l *RouteList) explainGaps() (hints []string) {
 		hints = append(hints, reports.HintWarning+"the cluster has a gap in its keys, and "+strings.Join(risks, "; ")+": "+
 			"copy those keys from your service with onced import; see docs/changes.md#import-the-missing-keys")
 	}
-	return append(hints, "to end the gap early, when no client retries a missing key anymore, run onced gap end")
+	const end = "to end the gap early, when no client retries a missing key anymore, run onced gap end"
+	if len(private) == 0 {
+		return append(hints, end)
+	}
+	for _, service := range append([]string{onced.DefaultService}, private...) {
+		if own := l.Of(service); own.Gap.Cause != "" || own.InGap() != nil {
+			hints = append(hints, end+" --service "+service)
+		}
+	}
+	return hints
 }
 
 // isExposed reports whether retries can run again during the gap of a route.

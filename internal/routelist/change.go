@@ -201,8 +201,8 @@ func (l *RouteList) ExplainDoubt(s *RouteState) string {
 
 // Title names the route for people.
 func (r *Route) Title() string {
-	if r.Named() {
-		return fmt.Sprintf("the route %q of the service %s", r.Match, r.Service)
+	if r.Named() || r.Private != "" {
+		return fmt.Sprintf("the route %q of the service %s", r.Match, cmp.Or(r.Private, r.Service))
 	}
 	return fmt.Sprintf("the route %q", r.Match)
 }

@@ -28,8 +28,9 @@ type RouteTable interface {
 	// Problem: CodeInvalidRequest, if no gateway asks for the settings.
 	AcceptRoutes(ctx context.Context, r AcceptRequest) ([]Acceptance, error)
 
-	// EndGaps ends the gaps of the given routes for an operator. Without digests, it ends all gaps.
-	EndGaps(ctx context.Context, digests []string) error
+	// EndGaps ends the gaps of the given routes for an operator. Without digests, it ends all gaps of a service,
+	// or of the cluster if that is "".
+	EndGaps(ctx context.Context, digests []string, service string) error
 }
 
 // NodesService is the service of the gateways inside the nodes, unless their configuration names one.
@@ -37,6 +38,9 @@ const NodesService = "(nodes)"
 
 // Route describes a route of a gateway. Durations are in milliseconds.
 type Route struct {
+	// Private is the private service whose token has claimed the route, or "". Routes with different values never affect each other.
+	Private string `json:"private_service,omitzero"`
+
 	Service  string         `json:"service"`  // "" for a standalone gateway without a name
 	Name     string         `json:"name"`     // the same for all spellings of Match
 	Match    string         `json:"match"`    // as written, and as in Record.Route
@@ -70,13 +74,14 @@ const (
 )
 
 // Digest identifies the route with its service and its settings. Reserves carry it.
+// In a private service, it has the prefix of that service's tenants.
 func (r *Route) Digest() string {
 	h := sha256.New()
 	fmt.Fprintf(h, "onced route v1 %d:%s %d:%s", len(r.Service), r.Service, len(r.Name), r.Name)
 	for _, s := range r.Settings {
 		fmt.Fprintf(h, " %d:%s %d:%s", len(s.Name), s.Name, len(s.Value), s.Value)
 	}
-	return hex.EncodeToString(h.Sum(nil)[:6]) // Commands would take a leading hyphen for a flag.
+	return onced.FullTenant(r.Private, hex.EncodeToString(h.Sum(nil)[:6])) // Commands would take a leading hyphen for a flag.
 }
 
 // Setting returns the value of a setting, or "".
@@ -102,7 +107,12 @@ func (r *Route) Named() bool { return r.Service != "" && r.Service != NodesServi
 
 // MayShareService reports whether two routes can belong to the same service. A route that names none can belong to any.
 func (r *Route) MayShareService(other *Route) bool {
-	return r.Service == other.Service || !r.Named() || !other.Named()
+	return r.Private == other.Private && (r.Service == other.Service || !r.Named() || !other.Named())
+}
+
+// HasNameOf reports whether two routes are for the same requests, and have their keys in the same table.
+func (r *Route) HasNameOf(other *Route) bool {
+	return r.Name == other.Name && r.Private == other.Private
 }
 
 // RouteClaim announces a route.
@@ -194,6 +204,8 @@ type RouteList struct {
 	Checked bool          `json:"checked"`      // the cluster has feature level 4
 	Routes  []RouteState  `json:"routes"`       // ordered by ID
 	Gap     Gap           `json:"gap,omitzero"` // of the whole cluster, with the latest times of its routes
+	// GapEnded has the services for which an operator has ended that gap.
+	GapEnded []string `json:"gap_ended,omitempty"`
 
 	Guards  bool `json:"guards,omitempty"`  // the cluster has feature level 7, so a route can add a guard
 	Secrets bool `json:"secrets,omitempty"` // the cluster has feature level 8, so gateways encrypt large responses
@@ -228,7 +240,7 @@ func (l *RouteList) Rivals(c RouteClaim) (rivals []*RouteState) {
 	mayAdd := l.Guards && (own == nil || own.Status != RouteRetired || c.Purpose != ClaimUse)
 	for i := range l.Routes {
 		s := &l.Routes[i]
-		related := c.Service != "" && s.Service == c.Service && s.Name == c.Name ||
+		related := c.Service != "" && s.Service == c.Service && s.HasNameOf(&c.Route) ||
 			slices.Contains(c.Replaces, s.ID) ||
 			slices.Contains(s.Replaces, digest) && (s.AcceptedAt != 0 || l.Guards && c.ChangesOnlyGuards(&s.Route))
 		if related && s.Status == RouteActive && !slices.Equal(s.Settings, c.Settings) && !(mayAdd && c.OnlyAddsGuards(&s.Route)) {
@@ -277,7 +289,7 @@ func (l *RouteList) Running(s *RouteState) bool {
 func (l *RouteList) MayHide(s *RouteState) (others []*RouteState) {
 	for i := range l.Routes {
 		o := &l.Routes[i]
-		if o.Name == s.Name && !(o.Named() && s.Named() && l.Running(o)) && o.Status == RouteActive &&
+		if o.HasNameOf(&s.Route) && !(o.Named() && s.Named() && l.Running(o)) && o.Status == RouteActive &&
 			!slices.Equal(o.Settings, s.Settings) && l.HasKeysFor(o, &s.Route) && !s.OnlyAddsGuards(&o.Route) &&
 			!(s.UnguardedAt != 0 && slices.Contains(o.Replaces, s.ID)) {
 			others = append(others, o)
@@ -354,7 +366,7 @@ func ValidateDigests(digests []string) error {
 		return onced.Problemf(onced.CodeInvalidRequest, "the call has %d digests; expected at most %d", len(digests), MaxRoutes)
 	}
 	for _, d := range digests {
-		if err := onced.CheckText("the digest of a route", d, onced.MaxRouteDigest); err != nil {
+		if err := onced.CheckText("the digest of a route", onced.LocalTenant(d), onced.MaxRouteDigest); err != nil {
 			return err
 		}
 	}

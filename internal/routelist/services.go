@@ -2,6 +2,8 @@ package routelist
 
 import (
 	"fmt"
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,6 +11,39 @@ import (
 
 // This file tells the services of a cluster apart by the routes that their gateways announce
 // (docs/cluster.md#several-services).
+
+// Of returns the part of the list that concerns a service. The service "" stands for the whole cluster.
+func (l RouteList) Of(service string) RouteList {
+	if service == "" {
+		return l
+	}
+	l.Routes = slices.DeleteFunc(slices.Clone(l.Routes), func(s RouteState) bool { return !stored.InService(s.ID, service) })
+	if slices.Contains(l.GapEnded, service) {
+		l.Gap = Gap{}
+	}
+	l.GapEnded = nil
+	return l
+}
+
+// CheckMove refuses the first claim of a gateway that seems to have live keys in another service, because it has the same name
+// or the same digest there. Someone has probably given it the wrong token.
+func (l *RouteList) CheckMove(r Route) error {
+	isLive := false
+	for _, s := range l.Routes {
+		switch {
+		case s.Service != r.Service || !r.Named() && onced.LocalTenant(s.ID) != onced.LocalTenant(r.Digest()):
+		case s.Private == r.Private:
+			return nil
+		default:
+			isLive = isLive || s.LiveUntil > l.Now
+		}
+	}
+	if !isLive {
+		return nil
+	}
+	return onced.Problemf(onced.CodeForbidden, "a gateway like this one has live keys in another service than its token's, so their retries would run again: "+
+		"use a token of that service, or, if this is another gateway, give it its own name with service in the gateway block")
+}
 
 // ServicesDiffer reports whether two routes of one list belong to different services. If a name is missing, the secrets decide,
 // so a service remains the same when it gets its name.
@@ -37,7 +72,7 @@ func SharedNames(l *RouteList, concerns func(digest string) bool) (texts []strin
 	for name, routes := range routesByGuardName(l) {
 		name = strings.Replace(name, `"pays:`, `"`, 1) // see onced.OrderGuard.Guard
 		for _, route := range routes {
-			other := slices.IndexFunc(routes, func(r *RouteState) bool { return ServicesDiffer(route, r) })
+			other := slices.IndexFunc(routes, func(r *RouteState) bool { return r.Private == route.Private && ServicesDiffer(route, r) })
 			if other < 0 || !concerns(route.ID) {
 				continue
 			}

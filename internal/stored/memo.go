@@ -53,6 +53,7 @@ func (d *Day) UnmarshalText(text []byte) error {
 //	a key     k key(6) tenant(3) id(3)         fingerprint(0, 2, or 4) tag(0 or 4)
 //	a guard   g label(6) tenant(6) guard(4)    for up to four keys: its name without the k, and label name(2)
 //
+// In a private service, both names end with service(4).
 // A name begins with what an operator knows, so that a search needs neither the tenant nor the scope.
 // A guard's memo counts only while its day has the memo of one of those keys, so deleting the keys also opens their guard.
 //
@@ -80,6 +81,7 @@ const (
 	maxLinks       = 4 // One key is enough to refuse another. Only imports and observed operations add more.
 
 	requestHashBytes = 4 // of a fingerprint, and of a tag
+	serviceBytes     = 4
 )
 
 // hashParts returns the first bytes of a digest of texts, of which only the last can contain a line break.
@@ -94,7 +96,28 @@ func hashParts(bytes int, parts ...string) string {
 
 // KeyName returns the name of a key's memo.
 func KeyName(id onced.ID) string {
-	return KeyPrefix(id.Key, id.Tenant) + hashParts(keyNameBytes-keyTenantEnd, id.Tenant, id.Scope, string(id.Key))
+	return KeyPrefix(id.Key, id.Tenant) + hashParts(keyNameBytes-keyTenantEnd, id.Tenant, id.Scope, string(id.Key)) + ServiceSuffix(id.Tenant)
+}
+
+// ServiceSuffix returns how the names of a tenant's memos end.
+func ServiceSuffix(tenant string) string {
+	if service := onced.ServiceOf(tenant); service != "" {
+		return hashParts(serviceBytes, service)
+	}
+	return ""
+}
+
+// serviceSuffix returns the ServiceSuffix in the name of m.
+func (m Memo) serviceSuffix() string {
+	if m.IsGuard() {
+		return m.Name[guardNameBytes:]
+	}
+	return m.Name[keyNameBytes:]
+}
+
+// InService is like the function InService.
+func (m Memo) InService(service string) bool {
+	return service == "" || m.serviceSuffix() == ServiceSuffix(onced.FullTenant(service, ""))
 }
 
 // KeyPrefix returns how the names of a key begin in all scopes. If tenant is "", the prefix covers all tenants.
@@ -157,15 +180,18 @@ func GuardPrefix(label, tenant string) string {
 	if tenant == "" {
 		return prefix
 	}
-	return prefix + hashParts(guardTenantEnd-guardLabelEnd, tenant, label)
+	return prefix + hashParts(guardTenantEnd-guardLabelEnd, onced.LocalTenant(tenant), label)
 }
 
-// GuardSuffix returns how the name of a guard ends in each tenant. guard is a digest of its name and value.
+// GuardSuffix returns what follows the GuardPrefix in each tenant. guard is a digest of its name and value.
 func GuardSuffix(guard string) string { return hashParts(guardNameBytes-guardTenantEnd, guard) }
+
+// HasGuard reports whether a guard's memo has this GuardSuffix.
+func (m Memo) HasGuard(suffix string) bool { return m.Name[guardTenantEnd:guardNameBytes] == suffix }
 
 // GuardMemo returns the memo of a guard that the key of m blocks. label is the name of the guard's label.
 func (m Memo) GuardMemo(name, label string) Memo {
-	return Memo{m.Day, name, m.Name[len(keyMemo):] + hashParts(labelNameBytes, label)}
+	return Memo{m.Day, name, m.Name[len(keyMemo):keyNameBytes] + hashParts(labelNameBytes, label)}
 }
 
 // IsGuard reports whether m is the memo of a guard.
@@ -185,7 +211,7 @@ func (m Memo) KeyNames() (names []string) {
 		return []string{m.Name}
 	}
 	for _, link := range splitLinks(m.Value) {
-		names = append(names, keyMemo+link[:linkBytes-labelNameBytes])
+		names = append(names, keyMemo+link[:linkBytes-labelNameBytes]+m.serviceSuffix())
 	}
 	return names
 }
@@ -206,11 +232,12 @@ func OnlyTenant(memos []Memo, tenant string) []Memo {
 // IsValid reports whether the name and the value of m have one of the forms of a Memo.
 func (m Memo) IsValid() bool {
 	size := len(m.Value)
+	hasName := func(bytes int) bool { return len(m.Name) == bytes || len(m.Name) == bytes+serviceBytes }
 	if m.IsGuard() {
-		return len(m.Name) == guardNameBytes && size > 0 && size <= maxLinks*linkBytes && size%linkBytes == 0
+		return hasName(guardNameBytes) && size > 0 && size <= maxLinks*linkBytes && size%linkBytes == 0
 	}
 	isRequestHash := size <= 2*requestHashBytes && size%erasedHashBytes == 0
-	return strings.HasPrefix(m.Name, keyMemo) && len(m.Name) == keyNameBytes && isRequestHash
+	return strings.HasPrefix(m.Name, keyMemo) && hasName(keyNameBytes) && isRequestHash
 }
 
 // AppendMemos appends the encoding of memos to b.

@@ -96,7 +96,7 @@ func EraseNotification(body []byte) (about NoteAbout, erased []byte, ok bool) {
 			ok, members["unknown_reason"] = true, reason
 		}
 		ok = ok || members["request"] != nil || members["order"] != nil
-		ok = ok && json.Unmarshal(body, &about) == nil && about.Key != "" && onced.CheckTenant(about.Tenant) == nil
+		ok = ok && json.Unmarshal(body, &about) == nil && about.Key != "" && onced.CheckFullTenant(about.Tenant) == nil
 		delete(members, "request")
 		delete(members, "order")
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 )
 
@@ -60,6 +61,9 @@ func (c Credential) CheckGrant(other Credential) error {
 	}
 	if missing := other.Roles &^ covered; missing != 0 {
 		return fmt.Errorf("a token with the roles %s cannot grant %s; use one that also has those rights, such as one with operator,admin,backup, which can grant everything", c.Roles, missing)
+	}
+	if service := onced.ServiceOf(other.Tenant); service != "" && c.Roles&RoleOperator == 0 {
+		return fmt.Errorf("only a token with the role operator can grant access to the service %s", service)
 	}
 	if other.Roles&MayReadKeys != 0 && c.Roles&MayChooseTenant == 0 && c.Tenant != AllTenants && other.Tenant != c.Tenant {
 		return fmt.Errorf("a token that is limited to the tenant %s cannot grant access to the tenant %s", c.Tenant, other.Tenant)

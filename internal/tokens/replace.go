@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 )
 
@@ -37,7 +38,7 @@ func (c Credential) TenantWarning(file []Credential, cluster []admin.APIToken) s
 	}
 	names := map[string]string{} // one token for each tenant
 	for _, other := range others {
-		if other.Roles&replaced != 0 && other.DefaultTenant() != c.DefaultTenant() {
+		if other.Roles&replaced != 0 && other.DefaultTenant() != c.DefaultTenant() && onced.ServiceOf(other.Tenant) == onced.ServiceOf(c.Tenant) {
 			names[other.DefaultTenant()] = other.Name
 		}
 	}

@@ -13,15 +13,15 @@ func TestTenantWarning(t *testing.T) {
 		old, next Credential
 		cure      string // "" = no warning
 	}{
-		{"no default tenant", Credential{"old", "shop", RoleGateway}, Credential{"new", "default", RoleGateway}, "--default-tenant"},
-		{"a typo", Credential{"old", "shop", RoleGateway}, Credential{"new", "shpo", RoleGateway}, "--default-tenant"},
-		{"the same tenant", Credential{"old", "shop", RoleGateway}, Credential{"new", "shop", RoleGateway}, ""},
-		{"one of several roles", Credential{"old", "shop", RoleOperator | RoleAdmin}, Credential{"new", "*", RoleOperator | RoleSupport}, "--default-tenant"},
-		{"* means default", Credential{"old", "*", RoleGateway | RoleSupport}, Credential{"new", "default", RoleGateway}, ""},
-		{"another role", Credential{"old", "ops", RoleOperator}, Credential{"new", "default", RoleGateway}, ""},
-		{"clients", Credential{"old", "shop", RoleClient}, Credential{"new", "shpo", RoleClient}, " --tenant"},
-		{"from client to gateway", Credential{"old", "shop", RoleClient}, Credential{"new", "default", RoleGateway}, "--default-tenant"},
-		{"a role without keys", Credential{"old", "ops", RoleAdmin}, Credential{"new", "default", RoleAdmin}, ""},
+		{"no default tenant", Credential{Name: "old", Tenant: "shop", Roles: RoleGateway}, Credential{Name: "new", Tenant: "default", Roles: RoleGateway}, "--default-tenant"},
+		{"a typo", Credential{Name: "old", Tenant: "shop", Roles: RoleGateway}, Credential{Name: "new", Tenant: "shpo", Roles: RoleGateway}, "--default-tenant"},
+		{"the same tenant", Credential{Name: "old", Tenant: "shop", Roles: RoleGateway}, Credential{Name: "new", Tenant: "shop", Roles: RoleGateway}, ""},
+		{"one of several roles", Credential{Name: "old", Tenant: "shop", Roles: RoleOperator | RoleAdmin}, Credential{Name: "new", Tenant: "*", Roles: RoleOperator | RoleSupport}, "--default-tenant"},
+		{"* means default", Credential{Name: "old", Tenant: "*", Roles: RoleGateway | RoleSupport}, Credential{Name: "new", Tenant: "default", Roles: RoleGateway}, ""},
+		{"another role", Credential{Name: "old", Tenant: "ops", Roles: RoleOperator}, Credential{Name: "new", Tenant: "default", Roles: RoleGateway}, ""},
+		{"clients", Credential{Name: "old", Tenant: "shop", Roles: RoleClient}, Credential{Name: "new", Tenant: "shpo", Roles: RoleClient}, " --tenant"},
+		{"from client to gateway", Credential{Name: "old", Tenant: "shop", Roles: RoleClient}, Credential{Name: "new", Tenant: "default", Roles: RoleGateway}, "--default-tenant"},
+		{"a role without keys", Credential{Name: "old", Tenant: "ops", Roles: RoleAdmin}, Credential{Name: "new", Tenant: "default", Roles: RoleAdmin}, ""},
 	} {
 		revoked := admin.APIToken{Name: c.old.Name, Tenant: c.old.Tenant, Roles: c.old.Roles.Names(), State: admin.APITokenRevoked}
 		for _, got := range []string{c.next.TenantWarning([]Credential{c.old}, nil), c.next.TenantWarning(nil, []admin.APIToken{revoked})} {

@@ -45,6 +45,9 @@ const (
 	MayManageTokens      = RoleAdmin
 )
 
+// ServiceRoles are the roles that a token of a private service can have.
+const ServiceRoles = RoleClient | RoleGateway | RoleSupport
+
 // ReadsAreAudited contains the roles of people. The audit log records the responses that they receive.
 const ReadsAreAudited = RoleOperator | RoleSupport
 

@@ -37,8 +37,11 @@ const FallbackTenant = "default"
 
 func checkTenant(tenant string, roles Roles) error {
 	if tenant != AllTenants {
-		if err := onced.CheckTenant(tenant); err != nil {
+		if err := onced.CheckFullTenant(tenant); err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
+		}
+		if onced.ServiceOf(tenant) != "" && roles&^ServiceRoles != 0 {
+			return fmt.Errorf("the token of a private service can have only the roles %s, because the others cover all services", ServiceRoles)
 		}
 	} else if roles&RoleSupport == 0 || roles&RoleClient != 0 {
 		return errors.New(`the tenant "*" requires the role support, without the role client; name one tenant`)
@@ -64,8 +67,16 @@ func New(tenant string, roles Roles, name string) (token, line string, err error
 		}
 	}
 	token = Prefix + newSecret()
-	line = fmt.Sprintf("%s%x %s %s %s", digestPrefix, sha256.Sum256([]byte(token)), tenant, roles, name)
-	return token, strings.TrimSpace(line), nil
+	return token, Credential{Name: name, Tenant: tenant, Roles: roles}.Line(token), nil
+}
+
+// Line returns the line of the tokens file that gives a token this credential. With Creates, it needs a Name.
+func (c Credential) Line(token string) string {
+	line := fmt.Sprintf("%s%x %s %s %s", digestPrefix, Digest(token), c.Tenant, c.Roles, c.Name)
+	if c.Creates {
+		return line + " " + PrivateMark
+	}
+	return strings.TrimSpace(line)
 }
 
 const secretBytes = 32
@@ -84,7 +95,16 @@ type Credential struct {
 	Name   string // for the audit log
 	Tenant string // can be AllTenants
 	Roles  Roles
+	// Creates means that the token's line ends with PrivateMark. Only such a token creates the private service of its tenant, so a
+	// typo in the tenant of another one is refused.
+	Creates bool
 }
+
+// PrivateMark can follow the name in the line of a token.
+const PrivateMark = "private"
+
+// IsConfined reports whether the token belongs to a program, which reaches only its own service.
+func (c Credential) IsConfined() bool { return c.Roles&MayUseKeys != 0 && c.Roles&RoleOperator == 0 }
 
 // DefaultTenant returns the tenant of the calls that name none.
 func (c Credential) DefaultTenant() string {
@@ -134,7 +154,7 @@ func Load(path string) (*Table, error) {
 	return table, nil
 }
 
-// Parse reads the content of a tokens file. Each line has the form `sha256:HEX TENANT ROLE[,ROLE...] [NAME]`. Empty
+// Parse reads the content of a tokens file. Each line has the form `sha256:HEX TENANT ROLE[,ROLE...] [NAME [private]]`. Empty
 // lines and comments are ignored. A file without tokens is valid, because its last token may have been
 // revoked.
 func Parse(content []byte) (*Table, error) {
@@ -165,13 +185,17 @@ func parseLine(fields []string) (digest [sha256.Size]byte, c Credential, err err
 	if strings.HasPrefix(fields[0], Prefix) {
 		return digest, c, errors.New("the line contains a token; replace it with the digest, the second line of `onced token new`")
 	}
+	creates := len(fields) == 5 && strings.EqualFold(fields[4], PrivateMark) && onced.ServiceOf(fields[1]) != ""
+	if creates {
+		fields = fields[:4]
+	}
 	text, ok := strings.CutPrefix(strings.ToLower(fields[0]), digestPrefix)
 	raw, err := hex.DecodeString(text)
 	if !ok || err != nil || len(raw) != sha256.Size || len(fields) < 3 || len(fields) > 4 {
 		return digest, c, fmt.Errorf("the line does not have the form %sHEX TENANT ROLE [NAME]", digestPrefix)
 	}
 	digest = [sha256.Size]byte(raw)
-	c = Credential{Tenant: fields[1]}
+	c = Credential{Tenant: fields[1], Creates: creates}
 	if c.Roles, err = ParseRoles(fields[2]); err != nil {
 		return digest, c, err
 	}

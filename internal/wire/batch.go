@@ -39,7 +39,7 @@ func (h operationHead) id(tenant string) (onced.ID, error) {
 	}
 	key, err := onced.KeyFromPath(*h.Key)
 	if err == nil && h.Tenant != nil {
-		tenant, err = *h.Tenant, onced.CheckTenant(*h.Tenant)
+		tenant, err = *h.Tenant, onced.CheckFullTenant(*h.Tenant)
 	}
 	return onced.ID{Tenant: tenant, Scope: h.Scope, Key: key}, err
 }

@@ -87,3 +87,6 @@ func Descends(id, old string) bool {
 	}
 	return false
 }
+
+// ServiceHeader limits an operator's call to a service. In an import, it can also be AllServices.
+const ServiceHeader, AllServices = "Onced-Service", "*"

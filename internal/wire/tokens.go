@@ -9,7 +9,8 @@ type TokenCreate struct {
 	Tenant        string   `json:"tenant,omitempty"`
 	DefaultTenant string   `json:"default_tenant,omitempty"` // for the roles that Tenant cannot limit
 	ExpiresIn     string   `json:"expires_in,omitempty"`
-	Token         string   `json:"token,omitempty"` // chosen by the caller, so that the call is safe to repeat
+	Private       bool     `json:"private,omitzero"` // create the private service of the tenant, unless it exists
+	Token         string   `json:"token,omitempty"`  // chosen by the caller, so that the call is safe to repeat
 }
 
 // TokenCreated is the response of POST /v1/tokens.

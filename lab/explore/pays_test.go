@@ -235,7 +235,7 @@ func newPaysModel(rules Pays) model[paysWorld] {
 		t.ids = append(t.ids, onced.ID{Tenant: name(k), Key: onced.Key(name(k))})
 	}
 	s := t.request(&paysRequest{}).Subject
-	t.ids = append(t.ids, fsm.GuardIDs("", s)[0], fsm.OrderID(s))
+	t.ids = append(t.ids, fsm.GuardIDs("", s)[0], fsm.OrderID("t", s))
 	if rules.Named {
 		t.events = resumeEvents
 		seed := stored.StepSeed(t.ids[0], t.callRequest(&paysRequest{}).Fingerprint)

@@ -14,26 +14,36 @@ import (
 // only its hash tells whose it is.
 
 // tenantsOf returns the tenants that certainly belong to an account: the one that a library or a header gives it, and one for
-// each issuer of JWTs that the gateways have noted.
-func (k *Calls) tenantsOf(account string) (map[string]bool, error) {
-	tenants := map[string]bool{onced.TenantOf(account): true}
+// each issuer of JWTs that the gateways have noted. The service "" stands for all.
+func (k *Calls) tenantsOf(account, service string) (map[string]bool, error) {
+	tenants := map[string]bool{}
+	for _, service := range k.table.Services(service) {
+		if err := k.addTenants(tenants, account, service); err != nil {
+			return nil, err
+		}
+	}
+	return tenants, nil
+}
+
+func (k *Calls) addTenants(tenants map[string]bool, account, service string) error {
+	tenants[onced.FullTenant(service, onced.TenantOf(account))] = true
 	for subject, claim := range k.issuerSubjects() {
-		q := store.ListQuery{Tenant: stored.IssuerTenant, Scope: new(stored.InternalScope), Prefix: subject + "/"}
+		q := store.ListQuery{Tenant: onced.FullTenant(service, stored.IssuerTenant), Scope: new(stored.InternalScope), Prefix: subject + "/"}
 		err := k.table.ListAll(q, func(note store.ListRow) error {
 			if note.Row.Phase != fsm.PhaseCompleted {
 				return nil
 			}
 			response, err := fsm.DecodeResponse(note.Row.Response)
 			if err == nil {
-				tenants[stored.TokenTenant(string(response.Body), claim, account)] = true
+				tenants[onced.FullTenant(service, stored.TokenTenant(string(response.Body), claim, account))] = true
 			}
 			return err
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return tenants, nil
+	return nil
 }
 
 // issuerSubjects returns the claim for each subject under which the gateways can have noted issuers.
@@ -51,10 +61,10 @@ func (k *Calls) issuerSubjects() map[string]string {
 
 // listedFor returns which tenants a list of an account includes. Besides the certain ones, those are the tenants that spell out
 // its whole name, as under an issuer without a note. An underscore could stand for another character.
-func (k *Calls) listedFor(account string) (func(tenant string) bool, error) {
-	certain, err := k.tenantsOf(account)
+func (k *Calls) listedFor(account, service string) (func(tenant string) bool, error) {
+	certain, err := k.tenantsOf(account, service)
 	isWhole := onced.TenantPrefix(account+"x") == account+"x" && !strings.Contains(account, "_")
-	return func(tenant string) bool { return certain[tenant] || tenant == account || isWhole }, err
+	return func(tenant string) bool { return certain[tenant] || onced.LocalTenant(tenant) == account || isWhole }, err
 }
 
 // selectsTenant reports whether a tenant that can belong to the erasure's account certainly does. It notes the others.

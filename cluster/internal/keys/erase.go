@@ -63,7 +63,7 @@ func (k *Calls) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRes
 	}
 	e := &erasure{EraseRequest: r, k: k, ctx: ctx, next: new(fsm.Erasure)}
 	if r.Account != "" {
-		e.tenants, err = k.tenantsOf(r.Account)
+		e.tenants, err = k.tenantsOf(r.Account, r.OfService)
 	}
 	if err == nil {
 		after, err = erasePhases[phase](e, after)
@@ -132,7 +132,7 @@ func (e *erasure) database() (database string, isValue bool) {
 
 // query selects a page of the request's tenants.
 func (e *erasure) query(after onced.ID) store.ListQuery {
-	return store.ListQuery{Tenant: e.Tenant, Account: e.Account, IsAccounts: e.selectsTenant, After: after, Limit: erasePage}
+	return store.ListQuery{Tenant: e.Tenant, Service: e.OfService, Account: e.Account, IsAccounts: e.selectsTenant, After: after, Limit: erasePage}
 }
 
 func (e *erasure) count(tenant string, wasErased bool, counter *int64) {
@@ -411,7 +411,7 @@ func (e *erasure) selects(id onced.ID, s *onced.Subject) bool {
 	switch {
 	case e.imported != nil:
 		return e.imported[id]
-	case !e.AllTenants && id.Tenant != e.Tenant, e.Account != "" && !e.tenants[id.Tenant]:
+	case !e.AllTenants && id.Tenant != e.Tenant, e.Account != "" && !e.tenants[id.Tenant], !stored.InService(id.Tenant, e.OfService):
 		return false
 	case e.LabelValue != "":
 		return s.HasLabel(e.Label, e.LabelValue)

@@ -36,7 +36,7 @@ func (k *Calls) ListDecisions(ctx context.Context, r admin.ListDecisionsRequest)
 	if err != nil {
 		return admin.ListDecisionsResult{}, err
 	}
-	query := store.DecisionQuery{Tenant: r.Tenant, Limit: limit}
+	query := store.DecisionQuery{Tenant: r.Tenant, Service: r.OfService, Limit: limit}
 	if r.Cursor != "" {
 		if query.Before, err = strconv.ParseUint(r.Cursor, 10, 64); err != nil || query.Before == 0 {
 			return admin.ListDecisionsResult{}, invalidCursor(r.Cursor)

@@ -33,7 +33,7 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 	}
 	// An answer ends its own question. That must not wake it, because the service needs a pause before the next one.
 	if r.Wait > 0 && r.Pays != nil && r.Step == nil && r.Pays.Answer.Token == 0 {
-		watched = append(watched, fsm.OrderID(r.Subject))
+		watched = append(watched, fsm.OrderID(r.Tenant, r.Subject))
 	}
 	end := onced.Instant(k.wall()).Add(r.Wait)
 	err := k.repeatWhileRunning(ctx, watched, r.Wait, func() (running *onced.Record, err error) {

@@ -73,7 +73,7 @@ func (k *Calls) findRemembered(ctx context.Context, q admin.MemoryQuery) (_ []ad
 	}
 	operations := []admin.RememberedOperation{}
 	for _, key := range stored.KeysOfID(q.ID) {
-		memos, err := k.findMemos(stored.KeyPrefix(key, q.Tenant))
+		memos, err := k.findMemos(stored.KeyPrefix(key, q.Tenant), q)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -86,7 +86,7 @@ func (k *Calls) findRemembered(ctx context.Context, q admin.MemoryQuery) (_ []ad
 
 func (k *Calls) findRememberedGuards(q admin.MemoryQuery) (_ []admin.RememberedOperation, blocking []stored.Memo, _ error) {
 	prefix, selects := fsm.GuardSearch(q)
-	guards, err := k.findMemos(prefix)
+	guards, err := k.findMemos(prefix, q)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -110,8 +110,8 @@ func (k *Calls) findRememberedGuards(q admin.MemoryQuery) (_ []admin.RememberedO
 	return operations, blocking, nil
 }
 
-// findMemos returns all memos whose names begin with a prefix, or a problem.
-func (k *Calls) findMemos(prefix string) ([]stored.Memo, error) {
+// findMemos returns the memos of the query's service whose names begin with a prefix, or a problem.
+func (k *Calls) findMemos(prefix string, q admin.MemoryQuery) ([]stored.Memo, error) {
 	memos, err := k.table.FindMemos(prefix, onced.MaxListLimit+1)
 	if err != nil {
 		return nil, Unavailable(err)
@@ -119,7 +119,10 @@ func (k *Calls) findMemos(prefix string) ([]stored.Memo, error) {
 	if len(memos) > onced.MaxListLimit {
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "more than %d remembered operations match; name a tenant", onced.MaxListLimit)
 	}
-	return memos, nil
+	if q.Tenant != "" {
+		q.OfService = stored.ServiceName(q.Tenant)
+	}
+	return slices.DeleteFunc(memos, func(m stored.Memo) bool { return !m.InService(q.OfService) }), nil
 }
 
 // AllowRemembered implements admin.Memory.

@@ -37,7 +37,7 @@ func (k *Calls) noteGranted(r onced.ReserveRequest) {
 	if err != nil {
 		u = &url.URL{}
 	}
-	l := k.table.Meta().RouteList()
+	l := k.table.Meta().RouteList().Of(stored.ServiceName(r.Tenant))
 	for i := range l.Routes {
 		s := &l.Routes[i]
 		guards := s.Status == routelist.RouteActive && s.IsGuarded() && (l.Running(s) || s.GuardedUntil > l.Now)

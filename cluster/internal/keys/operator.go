@@ -83,7 +83,7 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 		return onced.ListResult{}, err
 	}
 	if r.Cursor == "" { // The rows of orders precede all tenants, and no cursor can name them.
-		after = onced.ID{Tenant: fsm.OrderID(&onced.Subject{}).Tenant, Scope: "\xff"}
+		after = onced.ID{Tenant: fsm.OrderID("", &onced.Subject{}).Tenant, Scope: "\xff"}
 	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
@@ -92,7 +92,8 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 	}
 	now := k.table.Meta().Clock
 	query := store.ListQuery{
-		Tenant: r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit, LabelValue: r.LabelValue, Account: r.Account,
+		Service: r.OfService,
+		Tenant:  r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit, LabelValue: r.LabelValue, Account: r.Account,
 		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown || r.Unfinished, Markers: markers, NextKey: kind.NextKey,
 		Match: func(row *fsm.Row) bool {
 			state := row.StateAt(now)
@@ -106,7 +107,7 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 		},
 	}
 	if r.Account != "" {
-		if query.IsAccounts, err = k.listedFor(r.Account); err != nil {
+		if query.IsAccounts, err = k.listedFor(r.Account, r.OfService); err != nil {
 			k.node.Fail(err)
 			return onced.ListResult{}, Unavailable(err)
 		}
@@ -137,7 +138,7 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 			result.Records = append(result.Records, fsm.RecordOf(row.ID, shown, now))
 		}
 		switch {
-		case !page.More, r.Digest != "" && len(result.Records) > 0: // Only one record has the digest.
+		case !page.More, r.Digest != "" && len(result.Records) >= len(k.table.Services(r.OfService)): // One record of a service has it.
 		case len(result.Records) >= limit, ctx.Err() != nil:
 			result.NextCursor = encodeCursor(page.Next)
 		default:
@@ -180,7 +181,7 @@ func parseCursor(r onced.ListRequest, markers bool) (onced.ID, error) {
 	parts := strings.SplitN(rest, "\x00", 3)
 	if err == nil && versionOK && len(parts) == 3 && (r.AllTenants || parts[0] == r.Tenant) {
 		id := onced.ID{Tenant: parts[0], Scope: parts[1], Key: onced.Key(parts[2])}
-		if _, err := onced.KeyFromPath(parts[2]); (err == nil || markers) && onced.CheckScope(id.Scope) == nil && onced.CheckTenant(id.Tenant) == nil {
+		if _, err := onced.KeyFromPath(parts[2]); (err == nil || markers) && onced.CheckScope(id.Scope) == nil && onced.CheckFullTenant(id.Tenant) == nil {
 			return id, nil
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
 
@@ -40,7 +41,7 @@ func (k *Calls) logOverruledDecline(record *onced.Record, response *onced.Respon
 
 // orderRows returns a page of the rows of orders. after is "" for the first one.
 func (k *Calls) orderRows(after onced.Key, limit int) (store.ListPage, error) {
-	id := fsm.OrderID(&onced.Subject{}) // All orders have the same tenant and scope.
+	id := fsm.OrderID("", &onced.Subject{}) // All orders have the same tenant and scope.
 	id.Key = after
 	return k.table.List(store.ListQuery{Tenant: id.Tenant, Scope: &id.Scope, After: id, Limit: limit})
 }
@@ -105,7 +106,8 @@ func (e *erasure) selectsPayment(id onced.ID, s *onced.Subject, order string) (s
 	if selected = e.selects(id, s); selected || order == "" {
 		return selected, nil
 	}
-	err = e.k.table.ListAll(store.ListQuery{Tenant: e.Tenant, Account: e.Account, LabelValue: order}, func(r store.ListRow) error {
+	q := store.ListQuery{Tenant: e.Tenant, Service: stored.ServiceName(id.Tenant), Account: e.Account, LabelValue: order}
+	err = e.k.table.ListAll(q, func(r store.ListRow) error {
 		other := r.Row.Labeled()
 		selected = selected || other.HasOrder() && other.HasLabel(other.Pays.Label, order) && e.selects(r.ID, other)
 		return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
@@ -46,9 +47,9 @@ func (k *Calls) logOldGateway(route string, now int64) {
 
 var errScanEnded = errors.New("the scan has ended")
 
-func (k *Calls) scanRows(openOnly bool, visit func(*fsm.Row) bool) error {
+func (k *Calls) scanRows(openOnly bool, visit func(onced.ID, *fsm.Row) bool) error {
 	err := k.table.ListAll(store.ListQuery{Open: openOnly}, func(r store.ListRow) error {
-		if !visit(r.Row) {
+		if !visit(r.ID, r.Row) {
 			return errScanEnded
 		}
 		return nil

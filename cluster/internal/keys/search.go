@@ -15,7 +15,7 @@ func (k *Calls) Search(ctx context.Context, r admin.SearchRequest) (admin.Search
 		return admin.SearchResult{}, err
 	}
 	matcher := stored.NewIDMatcher(r.ID)
-	list := onced.ListRequest{Tenant: r.Tenant, AllTenants: r.AllTenants, Scope: r.Scope, Limit: r.Limit, Cursor: r.Cursor}
+	list := onced.ListRequest{Tenant: r.Tenant, AllTenants: r.AllTenants, OfService: r.OfService, Scope: r.Scope, Limit: r.Limit, Cursor: r.Cursor}
 	page, err := k.list(ctx, list, store.ListQuery{NextKey: matcher.Next})
 	return admin.SearchResult{ListResult: page, HashedScope: matcher.HashedScope()}, err
 }

@@ -34,10 +34,12 @@ type ClusterFlags struct {
 	CA        string `name:"ca" placeholder:"FILE" group:"Connection" help:"CA certificates for https:// nodes, in PEM (the system's)."`
 	Token     string `placeholder:"TOKEN" group:"Connection" help:"API token. Set ONCED_TOKEN instead, because other users can see a command's flags."`
 	Tenant    string `placeholder:"NAME" group:"Connection" help:"Tenant, if the API token does not determine it."`
+	Service   string `env:"-" placeholder:"NAME" group:"Connection" help:"The service whose keys, routes, or tokens you mean, if the cluster has private services."`
 	Output    string `enum:"table,json" default:"table" placeholder:"FORMAT" group:"Connection" help:"Format of the output: table or json (${default})."`
 
-	bound bool   // the cluster is chosen
-	named string // the value of wire.ClusterHeader in each call, or ""
+	bound   bool   // the cluster is chosen
+	named   string // the value of wire.ClusterHeader in each call, or ""
+	service string // the value of wire.ServiceHeader in each call, or ""
 }
 
 // JSON reports whether the output is JSON.
@@ -60,12 +62,30 @@ func (c *ClusterFlags) connection() ([]string, *x509.CertPool, error) {
 // the cluster that they have chosen.
 func (c *ClusterFlags) ClientConfig() (remote.Config, error) {
 	nodes, roots, err := c.connection()
-	return remote.Config{Nodes: nodes, ClusterID: c.ClusterID, Token: c.Token, RootCAs: roots, Tenant: c.Tenant, Rounds: 1, Timeout: KeyTimeout}, err
+	return remote.Config{
+		Nodes: nodes, ClusterID: c.ClusterID, Token: c.Token, RootCAs: roots, Tenant: c.Tenant, Service: c.service, Rounds: 1, Timeout: KeyTimeout,
+	}, err
+}
+
+// prepare chooses the cluster and the service.
+func (c *ClusterFlags) prepare(a *App) error {
+	if err := c.bind(a); err != nil {
+		return err
+	}
+	return c.UseService(a)
+}
+
+// WithService is like WithClient, for a command that must act on one service.
+func (c *ClusterFlags) WithService(a *App, do func(ctx context.Context, k KeyClient) error) error {
+	if err := c.RequireService(a); err != nil {
+		return err
+	}
+	return c.WithClient(a, do)
 }
 
 // WithClient calls do with a client of the cluster.
 func (c *ClusterFlags) WithClient(a *App, do func(ctx context.Context, k KeyClient) error) error {
-	if err := c.bind(a); err != nil {
+	if err := c.prepare(a); err != nil {
 		return err
 	}
 	cfg, err := c.ClientConfig()
@@ -156,6 +176,9 @@ func (n NodeAPI) Open(ctx context.Context, method, path string, body any) (*http
 	if n.flags.Tenant != "" {
 		request.Header.Set("Onced-Tenant", n.flags.Tenant)
 	}
+	if n.flags.service != "" {
+		request.Header.Set(wire.ServiceHeader, n.flags.service)
+	}
 	if n.flags.named != "" {
 		request.Header.Set(wire.ClusterHeader, n.flags.named)
 	}
@@ -217,7 +240,7 @@ func (n NodeAPI) Decode(response *http.Response, v any) error {
 
 // TryNodes calls do with one node after the other until one succeeds or its error is final.
 func (c *ClusterFlags) TryNodes(a *App, do func(NodeAPI) error) error {
-	if err := c.bind(a); err != nil {
+	if err := c.prepare(a); err != nil {
 		return err
 	}
 	nodes, err := c.NodeAPIs()

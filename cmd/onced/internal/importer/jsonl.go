@@ -23,6 +23,9 @@ const maxLineBytes = 6*config.MaxBodyBytes + 2*wire.MaxResponseOverhead
 type JSONL struct {
 	*File
 	Tenant string // for lines that have none
+	// Service is for the lines that name none, unless they are from an export, which keeps its services. It can be "".
+	Service      string
+	NeedsService bool // the cluster has several, so such a line fails
 
 	Routes []routelist.RouteState // receives those of an export
 
@@ -88,6 +91,14 @@ func (j *JSONL) item(line []byte) (admin.Item, error) {
 	if item.Tenant = cmp.Or(item.Tenant, j.Tenant); item.Tenant == "" {
 		return item, errors.New(`the line has no "tenant"; add it, or set --tenant`)
 	}
+	isExported := item.CreatedAt != 0 && (item.Attempt != 0 || item.Value != nil)
+	if isExported || onced.ServiceOf(item.Tenant) != "" {
+		return item, nil
+	}
+	if j.NeedsService {
+		return item, errors.New("the cluster has several services, and the line names none; add --service")
+	}
+	item.Tenant = onced.FullTenant(j.Service, item.Tenant)
 	return item, nil
 }
 

@@ -23,6 +23,7 @@ type Request struct{ Account, Method, Path, Scope, Key string }
 // Target is the gateway or the middleware that will receive the retries.
 type Target struct {
 	Gateway  *routes.Settings // nil for the middleware
+	Service  string           // "" = the default service
 	Defaults Request          // for what the entries do not contain
 	// Retention is for entries that do not expire, and for unknown ones once they are completed. If it is 0, the
 	// retention of the route or onced.DefaultRetention applies.
@@ -66,7 +67,7 @@ func (t Target) place(e *Entry, r Request, columns row) (err error) {
 	if err := admin.CheckStoredRequest(item.Request); err != nil {
 		return fmt.Errorf("%s; provide the path that the client sent, or none", onced.AsProblem(err).Detail)
 	}
-	item.Retention = cmp.Or(t.Retention, item.Retention)
+	item.Tenant, item.Retention = onced.FullTenant(t.Service, item.Tenant), cmp.Or(t.Retention, item.Retention)
 	return nil
 }
 

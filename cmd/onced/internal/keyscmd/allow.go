@@ -52,7 +52,7 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
+	return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error {
 		records, err := withValue(ctx, k, value)
 		if err != nil {
 			return err

@@ -60,7 +60,7 @@ func (c *keysErase) Run(a *cli.App, parsed *kong.Context) error {
 		}
 	}
 	isRecordKey := c.Key != nil && !cli.IsMarker(c.Scope)
-	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
+	return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error {
 		if isRecordKey {
 			if err := search.refuseGuess(ctx, k, func(onced.Record) bool { return true }); err != nil {
 				if slices.ContainsFunc(search.matches, func(m onced.Record) bool { return m.Tenant != search.exact.Tenant }) {
@@ -167,6 +167,7 @@ func (c *keysErase) reportUncertain(a *cli.App, found onced.EraseResult) error {
 	if c.Label != "" {
 		what = "--label=" + cli.ShellQuote(c.Label)
 	}
+	what += cli.ServiceFlag(c.Service)
 	for _, tenant := range found.Uncertain[:min(len(found.Uncertain), maxMatches)] {
 		fmt.Fprintf(a.Stderr, "onced keys erase %s --tenant=%s --reason=%s\n", what, cli.ShellQuote(tenant), cli.ShellQuote(c.Reason))
 	}

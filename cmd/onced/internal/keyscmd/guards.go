@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file finds the records that a guard counts (spec §3.16).
@@ -24,6 +25,7 @@ type guardID struct {
 // guardUse is a guard for one value, with its records.
 type guardUse struct {
 	guardID
+	service    string
 	label      string // as NAME=VALUE, for messages
 	labelNames []string
 	once       bool // a member uses it as once_per or pays
@@ -34,6 +36,7 @@ type guardUse struct {
 // guardOf returns a guard of a record, without members.
 func guardOf(r onced.Record, g onced.Guard) *guardUse {
 	use := &guardUse{guardID: guardID{r.Tenant, g.Name, r.Subject.Labels[g.Label]}, label: cli.LabelText(r.Subject, g.Label)}
+	use.service = stored.ServiceName(r.Tenant)
 	use.pays = r.Subject.HasOrder() && g == r.Subject.Pays.Guard()
 	if g.AcrossAccounts {
 		use.tenant = ""
@@ -107,8 +110,8 @@ func withValue(ctx context.Context, k cli.KeyClient, value string) (records []on
 		}
 	}
 	for _, r := range records { // The guards are compared by their values, which the caller knows even if they are erased.
-		for name, stored := range r.Subject.Labels {
-			if onced.SameLabelValue(stored, value) {
+		for name, have := range r.Subject.Labels {
+			if onced.SameLabelValue(have, value) {
 				r.Subject.Labels[name] = onced.LabelValue(value)
 			}
 		}
@@ -123,6 +126,7 @@ func blockersOf(ctx context.Context, k cli.KeyClient, g *guardUse) ([]onced.Reco
 		return nil, errors.New("the value is erased; if you know it, run onced keys list --label")
 	}
 	records, err := withValue(ctx, k, g.value)
+	records = slices.DeleteFunc(records, func(r onced.Record) bool { return !stored.InService(r.Tenant, g.service) })
 	blocks := map[onced.ID]bool{}
 	isShared := func(r onced.Record) bool {
 		return r.Subject.HasOrder() && slices.ContainsFunc(g.members, func(m onced.Record) bool { return m.ID == r.ID })

@@ -99,7 +99,7 @@ func (c *keysGet) Run(a *cli.App, parsed *kong.Context) error {
 		switch {
 		case len(order) == 0:
 		case len(search.matches) == 0 && !decided:
-			noteRememberedGuard(ctx, a, k, c.Tenant, "", c.Key)
+			noteRememberedGuard(ctx, a, k, &c.ClusterFlags, "", c.Key)
 			return c.showOrder(ctx, a, k, order)
 		case len(order) > 1 || !slices.ContainsFunc(search.matches, func(r onced.Record) bool { return r.ID == order[0].ID }):
 			fmt.Fprintf(a.Stderr, "note: this is also the number of an order; to see its keys, run %s\n", listCommand(c.Key))

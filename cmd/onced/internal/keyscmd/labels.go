@@ -93,7 +93,7 @@ func (c *keysList) listOperations(a *cli.App, parsed *kong.Context, r onced.List
 			if records = nil; last {
 				list.tenants = r.AllTenants || c.Tenant == ""
 				if r.LabelValue != "" && c.Account == "" {
-					defer noteRememberedGuard(ctx, a, k, c.Tenant, r.Label, r.LabelValue)
+					defer noteRememberedGuard(ctx, a, k, &c.ClusterFlags, r.Label, r.LabelValue)
 				}
 				return list.end(r.Cursor)
 			}

@@ -33,7 +33,9 @@ func (s *keySearch) findOrder(ctx context.Context, k cli.KeyClient) []onced.Reco
 	if err != nil {
 		fmt.Fprintf(s.app.Stderr, "warning: the search for an order with this number failed: %s\n", cli.ErrorLine(err))
 	}
-	records = slices.DeleteFunc(records, func(r onced.Record) bool { return !isForOrder(r, s.Key) })
+	records = slices.DeleteFunc(records, func(r onced.Record) bool {
+		return !isForOrder(r, s.Key) || s.flags.Tenant != "" && onced.ServiceOf(r.Tenant) != onced.ServiceOf(s.flags.Tenant)
+	})
 	isNamed := func(r onced.Record) bool {
 		return inScope(r, s.scope()) && (s.flags.Tenant == "" || s.flags.Tenant == r.Tenant)
 	}

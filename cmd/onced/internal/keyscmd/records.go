@@ -308,10 +308,10 @@ func (l *recordList) row(r onced.Record, now time.Time) []string {
 // owner returns a record's tenant, followed by its account if that is known and the tenant does not spell it out.
 func (l *recordList) owner(r onced.Record) string {
 	account := l.account
-	if account == "" && r.Lookup != nil && onced.TenantOf(r.Lookup.Account) == r.Tenant {
+	if account == "" && r.Lookup != nil && onced.TenantOf(r.Lookup.Account) == onced.LocalTenant(r.Tenant) {
 		account = r.Lookup.Account
 	}
-	if strings.HasPrefix(r.Tenant, account) {
+	if strings.HasPrefix(onced.LocalTenant(r.Tenant), account) {
 		return cli.Printable(r.Tenant)
 	}
 	return cli.Printable(r.Tenant) + " (" + cli.Printable(account) + ")"

@@ -156,7 +156,7 @@ func (p *report) writeLists() error {
 func sameKeysFlags(parsed *kong.Context) (flags string) {
 	for _, f := range parsed.Flags() {
 		switch f.Name {
-		case "nodes", "cluster-id", "ca", "tenant", "all-tenants", "step":
+		case "nodes", "cluster-id", "ca", "service", "tenant", "all-tenants", "step":
 			if cli.OnCommandLine(parsed, f.Name) {
 				flags += " " + flagWords(f.Name, f.Target)[0]
 			}

@@ -39,21 +39,23 @@ func (s *keySearch) noteRemembered(ctx context.Context, k cli.KeyClient) {
 			"It keeps only hashes, so to show or forget it, name this key with its exact --tenant and --scope.\n",
 			cli.ShellQuote(string(operations[0].Key)), dayList(blockingDays(operations)))
 	}
-	noteRememberedGuard(ctx, s.app, k, s.flags.Tenant, "", s.Key)
+	noteRememberedGuard(ctx, s.app, k, s.flags, "", s.Key)
 }
 
 // noteRememberedGuard says if a guard refuses new keys for a value because of operations that no list shows. label can be "".
-func noteRememberedGuard(ctx context.Context, a *cli.App, k cli.KeyClient, tenant, label, value string) {
-	q := readable(k, tenant)
+func noteRememberedGuard(ctx context.Context, a *cli.App, k cli.KeyClient, flags *cli.ClusterFlags, label, value string) {
+	q := readable(k, flags.Tenant)
 	q.Label, q.Value = label, value
-	operations, _ := k.FindRemembered(ctx, q) // The records are useful without it.
-	if days := blockingDays(operations); len(days) > 0 {
-		command := "onced keys allow --reason=TEXT --label=" + cli.ShellQuote(label+"="+value)
-		if tenant != "" {
-			command += " --tenant=" + cli.ShellQuote(tenant)
+	command := "onced keys allow --reason=TEXT --label=" + cli.ShellQuote(label+"="+value)
+	if q.Tenant != "" {
+		command += " --tenant=" + cli.ShellQuote(q.Tenant)
+	}
+	for _, q.OfService = range flags.ServicesInReach(a) {
+		operations, _ := k.FindRemembered(ctx, q) // The records are useful without it.
+		if days := blockingDays(operations); len(days) > 0 {
+			fmt.Fprintf(a.Stderr, "note: once_per refuses new keys for %s because of operations whose records have ended, completed on %s; "+
+				"to let another one run: %s\n", cli.Printable(value), dayList(days), command+cli.ServiceFlag(q.OfService))
 		}
-		fmt.Fprintf(a.Stderr, "note: once_per refuses new keys for %s because of operations whose records have ended, completed on %s; "+
-			"to let another one run: %s\n", cli.Printable(value), dayList(days), command)
 	}
 }
 
@@ -65,7 +67,7 @@ func readable(k cli.KeyClient, tenant string) admin.MemoryQuery {
 // remembered returns the query for the remembered operations of the guard.
 func (g *guardUse) remembered(k cli.KeyClient) admin.MemoryQuery {
 	q := readable(k, g.tenant)
-	q.Guard, q.Value = g.name, g.value
+	q.OfService, q.Guard, q.Value = g.service, g.name, g.value
 	return q
 }
 

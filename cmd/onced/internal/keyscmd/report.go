@@ -363,7 +363,7 @@ func (p *report) ids(r onced.Record, spell func(string) string) (ids []string) {
 	if r.Subject != nil && r.ErasedAt == 0 {
 		maps.Copy(values, r.Subject.Labels)
 	}
-	values["tenant"] = r.Tenant
+	values["tenant"] = onced.LocalTenant(r.Tenant)
 	for _, key := range slices.Compact([]string{string(r.Key), plainKey(r)}) {
 		values["key"] = key
 		var cells []string

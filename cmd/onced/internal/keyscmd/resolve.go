@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/terminal"
 )
 
@@ -209,7 +210,11 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 	case !c.Yes && !c.DryRun && (c.JSON() || !cli.IsTerminal(a.Stdin)):
 		return cli.Refuse(errors.New("--yes: required without a terminal or with --output json; to only show the keys, use --dry-run"))
 	}
-	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
+	with := c.WithService
+	if c.Key != nil {
+		with = c.WithClient
+	}
+	return with(a, func(ctx context.Context, k cli.KeyClient) error {
 		records, err := c.find(ctx, a, k)
 		if err != nil {
 			return err
@@ -346,6 +351,7 @@ func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
 		(c.Key == nil || string(r.Key) == *c.Key && (c.IfToken == 0 || uint64(r.Token) == c.IfToken)) &&
 		(c.Outcome == "released" || cli.IsMarker(r.Scope) == (c.Value != nil)) &&
 		(c.AllTenants || c.Tenant == "" || r.Tenant == c.Tenant) &&
+		stored.InService(r.Tenant, c.ChosenService()) &&
 		c.selectsName(r) &&
 		c.Group.Selects(r) &&
 		(c.Route == "" || sameRoute(routeOf(r), c.Route)) &&

@@ -36,7 +36,7 @@ func (c *keysResume) Run(a *cli.App, parsed *kong.Context) error {
 	case strings.TrimSpace(c.Reason) == "" && !c.DryRun:
 		return cli.Refuse(errors.New("--reason: the flag is required, and its text must not be empty"))
 	case c.Key == nil:
-		return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error { return c.resumeMany(ctx, a, k) })
+		return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error { return c.resumeMany(ctx, a, k) })
 	case c.AllTenants || c.Route != "":
 		return cli.Refuse(errors.New("KEY cannot be used with --all-tenants or --route"))
 	}

@@ -44,6 +44,9 @@ type keySearch struct {
 
 // search returns a search for the argument, or an error if it can be neither a key nor an ID.
 func (k *keyArgument) search(flags *cli.ClusterFlags, a *cli.App, parsed *kong.Context) (*keySearch, error) {
+	if err := flags.UseService(a); err != nil {
+		return nil, err
+	}
 	exact, invalid := k.id(flags.Tenant)
 	if invalid != nil && (admin.CheckSearchID(k.Key) != nil || onced.CheckScope(k.Scope) != nil) {
 		return nil, invalid

@@ -55,7 +55,7 @@ func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error
 	if lasted < n.After {
 		return nil, nil
 	}
-	id := incidentOf(onced.Record{ID: fsm.OrderID(r.Subject), CreatedAt: r.CreatedAt})
+	id := incidentOf(onced.Record{ID: fsm.OrderID(r.Tenant, r.Subject), CreatedAt: r.CreatedAt})
 	return n.reportOnce(ctx, r, id, kindBlocked, r.CreatedAt, admin.Disagreement(r.OrderStatus))
 }
 

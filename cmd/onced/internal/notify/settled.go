@@ -49,7 +49,7 @@ func (n *Notifier) examineNote(ctx context.Context, listed onced.Record) (job, e
 // hasValidID reports whether the table can be asked for the record of a note. An invalid ID would stop the node.
 func (n *note) hasValidID() bool {
 	_, err := onced.KeyFromPath(string(n.Key))
-	return onced.CheckTenant(n.Tenant) == nil && onced.CheckScope(n.Scope) == nil && (err == nil || n.Marker)
+	return onced.CheckFullTenant(n.Tenant) == nil && onced.CheckScope(n.Scope) == nil && (err == nil || n.Marker)
 }
 
 // recordOf returns the current record for a note's key, or one with StateAbsent if the key is unused.

@@ -25,6 +25,7 @@ import (
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/httpapi/confine"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/crypt"
@@ -229,7 +230,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 func (s *nodeServer) openHandlers() error {
 	s.limits = intake.NewLimits(intake.LimitsConfig{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
 	s.limited = s.limits.Keeper(s.node)
-	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck()}
+	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck(), Cluster: s.node}
 	if s.credentials != nil {
 		s.credentials.UseCluster(s.node)
 		authority = s.credentials
@@ -279,12 +280,13 @@ func (s *nodeServer) openHandlers() error {
 }
 
 func (s *nodeServer) gatewayDeps() gateway.Deps {
-	d := measuredDeps(s.metrics, s.limited, s.log)
+	const own = onced.DefaultService // This gateway has no token that would confine it.
+	d := measuredDeps(s.metrics, confine.Keeper{Service: own, Next: s.limited}, s.log)
 	if measure := d.Observe; s.observe != nil {
 		d.Observe = func(e gateway.Event) { measure(e); s.observe(e) }
 	}
-	d.Routes, d.InNode, d.SecretIsDefault = s.node.Routes(), true, s.settings.GatewaySecretFile == ""
-	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
+	d.Routes, d.InNode, d.SecretIsDefault = confine.Routes{Service: own, Next: s.node.Routes()}, true, s.settings.GatewaySecretFile == ""
+	d.Internal = confine.Keeper{Service: own, Next: s.node} // The gateway's own records do not count toward a tenant's limits.
 	d.Secret, d.VerbatimSecret = s.settings.GatewaySecret.Value, s.settings.GatewaySecret.Verbatim
 	d.RequestTimeout, d.Console = s.settings.RequestTimeout, s.publicURL()+console.Path
 	d.Report = func(kind admin.FindingKind, text string) {

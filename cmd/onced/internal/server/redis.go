@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/redisapi"
@@ -36,11 +37,11 @@ func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 // API, and the password is a token. The default user stands for the tenant of the token.
 func (s *nodeServer) identifyRedis(ctx context.Context, user, password string) (redisapi.Caller, error) {
 	user = cmp.Or(user, redisapi.DefaultUser) // The URL redis://:TOKEN@host has no user.
-	if err := onced.CheckTenant(user); err != nil {
+	if err := onced.CheckFullTenant(user); err != nil {
 		return redisapi.Caller{}, err
 	}
 	if s.credentials == nil {
-		return redisapi.Caller{Tenant: user}, nil
+		return redisapi.Caller{Tenant: user}, cmp.Or(onced.CheckTenant(user), httpapi.NoAuth{Cluster: s.node}.CheckCluster())
 	}
 	if user == redisapi.DefaultUser {
 		user = ""

@@ -90,6 +90,7 @@ func (g *standaloneGateway) open(context.Context) (err error) {
 	g.transport = g.newTransport()
 	g.cluster, err = remote.New(remote.Config{
 		Nodes: g.settings.NodeList, ClusterID: g.settings.ClusterID, Token: *g.token.Load(), Transport: g.transport, Logger: g.log,
+		Service:    onced.DefaultService, // With an operator's token, it would otherwise look up the keys of all services.
 		Timeout:    g.settings.RequestTimeout,
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
 	})

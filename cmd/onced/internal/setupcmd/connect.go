@@ -18,9 +18,11 @@ import (
 
 // Connect is the command onced connect.
 type Connect struct {
-	Service string   `arg:"" help:"Name of the service, which is also the default tenant of its API token."`
+	Service string   `arg:"" help:"Name of the service."`
 	Address []string `arg:"" optional:"" help:"IP address or host name of each machine that runs the service and a gateway."`
 
+	Private   bool     `xor:"keys" env:"-" help:"Give the service its own keys and orders. A further service needs this flag or --share."`
+	Share     string   `xor:"keys" env:"-" placeholder:"NAME" help:"Use the keys and orders of this service. Programs that pay or ship the same orders must share."`
 	Config    string   `env:"-" placeholder:"FILE" help:"File with the gateway block, which names the routes and the account's source. Without it, the service uses only a library."`
 	AuthProxy []string `placeholder:"IP,..." help:"Addresses or networks of the proxy that sets the header of 'account: header:NAME'. HAProxy removes that header from all other requests."`
 	Instance  int      `placeholder:"N" help:"Number that selects the directory, user, and ports, if services share machines (the cluster's)."`
@@ -44,7 +46,7 @@ func (c *Connect) Run(a *cli.App) error {
 	}
 	_, err = a.Stdout.Write(render("connect.txt", values{
 		"Dir": s.dir, "Service": c.Service, "New": isNew || c.Config == "", "Folders": s.folders(), "Gateway": c.Config != "", "Port": port,
-		"Machines": strings.Join(c.Address, ", "), "Header": len(c.AuthProxy) > 0, "Shared": len(s.foldersWith(serviceFile)) > 1,
+		"Machines": strings.Join(c.Address, ", "), "Header": len(c.AuthProxy) > 0, "Private": c.Private, "Share": c.Share,
 	}))
 	return err
 }
@@ -54,24 +56,31 @@ const alreadyConnected = "a new secret or tenant would hide its keys from retrie
 
 // files returns the files that change.
 func (c *Connect) files(ctx context.Context, s *setup, isNew bool) (files, error) {
-	if err := c.check(ctx, s, isNew); err != nil {
+	routes := s.routes(ctx)
+	if err := c.check(s, routes, isNew); err != nil {
 		return nil, err
 	}
-	f := files{}
+	f, nodeFiles := files{}, files{}
+	table, err := s.readTokens(nodeFiles)
+	if err != nil {
+		return nil, err
+	}
 	l := layout{s.layout.root, cmp.Or(c.Instance, s.layout.instance)}
 	if err := checkInstance(l.instance); err != nil {
 		return nil, err
 	}
 	var variables []byte
+	var credential tokens.Credential
 	if isNew {
 		ca, err := readFile(s.path("ca.crt"))
 		if err == nil {
-			err = s.readTokens(f, c.Service)
+			credential, err = c.credential(table.Credentials(), routes)
 		}
 		if err != nil {
 			return nil, err
 		}
-		s.addService(f, c.Service, l, ca)
+		f = nodeFiles
+		s.addService(f, credential, l, ca)
 		variables = f[c.Service+"/"+serviceFile]
 	} else {
 		existing, err := readFolder(s.path(c.Service))
@@ -86,16 +95,20 @@ func (c *Connect) files(ctx context.Context, s *setup, isNew bool) (files, error
 		}
 		variables = bytes.ReplaceAll(existing.files[serviceFile], []byte(existing.layout.SettingsDir()+"/"), []byte(l.SettingsDir()+"/"))
 		f[c.Service+"/"+serviceFile] = variables
+		credential, _ = table.Lookup(valueOf(variables, "ONCED_TOKEN")) // A token that the cluster stores is not there.
 	}
 	if c.Config == "" {
 		return f, nil
 	}
 	f[c.Service+"/gateway-token"] = []byte(valueOf(variables, "ONCED_TOKEN") + "\n")
+	if f[c.Service+"/"+secretFile], err = s.gatewaySecret(credential.Tenant, table); err != nil {
+		return nil, err
+	}
 	return f, c.addGateway(f, s, l)
 }
 
 // check returns an error unless the arguments fit together, and the service lacks what they would create.
-func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
+func (c *Connect) check(s *setup, routes []routelist.RouteState, isNew bool) error {
 	if err := checkServiceName(c.Service); err != nil {
 		return err
 	}
@@ -108,27 +121,28 @@ func (c *Connect) check(ctx context.Context, s *setup, isNew bool) error {
 	if (c.Config == "") != (len(c.Address) == 0) {
 		return errors.New("a gateway needs both --config and the addresses of the service's machines, and a library needs neither")
 	}
+	if !isNew && (c.Private || c.Share != "") {
+		return fmt.Errorf("%s is already connected, and keeps its keys; to add a gateway, leave out --private and --share", c.Service)
+	}
 	if !isNew && c.Config == "" && c.Instance == 0 {
 		return fmt.Errorf("%s is already connected, and %s is ready for a library; to add a gateway, set --config", c.Service, dir)
 	}
-	if s.hasRoutes(ctx, c.Service) {
+	if slices.ContainsFunc(routes, func(r routelist.RouteState) bool { return r.Service == c.Service }) {
 		return fmt.Errorf("the cluster already has routes of %s, and %s with the current setup folder", c.Service, alreadyConnected)
 	}
 	return nil
 }
 
-// hasRoutes reports whether the cluster knows a gateway of the service, which an older copy of the setup folder does not. It
-// returns false if the cluster does not respond, because a service can be connected before the nodes run.
-func (s *setup) hasRoutes(ctx context.Context, service string) bool {
+// routes returns those that the cluster knows, even if an older copy of the setup folder lacks their service. It returns
+// none if the cluster does not respond, because a service can be connected before the nodes run.
+func (s *setup) routes(ctx context.Context) (routes []routelist.RouteState) {
 	token, _ := usertext.Word(s.path("operator-token")) // Without it, the calls fail.
 	nodes, _ := s.connection(token).NodeAPIs()
 	lists, _ := cli.GetAll[routelist.RouteList](ctx, nodes, "/v1/routes")
 	for _, list := range lists {
-		if slices.ContainsFunc(list.Routes, func(r routelist.RouteState) bool { return r.Service == service }) {
-			return true
-		}
+		routes = append(routes, list.Routes...)
 	}
-	return false
+	return routes
 }
 
 var (
@@ -147,42 +161,36 @@ func checkServiceName(name string) error {
 	return nil
 }
 
-// readTokens adds the tokens file of each node to f. It returns an error if the service already has a token.
-func (s *setup) readTokens(f files, service string) error {
+// readTokens adds the tokens file of each node to f, and returns the tokens of the last one. They should all have the same.
+func (s *setup) readTokens(f files) (table *tokens.Table, err error) {
 	for _, n := range s.nodes {
-		path := s.path(n.Name, "tokens")
-		content, err := readFile(path)
-		if err != nil {
-			return err
+		name := n.Name + "/tokens"
+		if f[name], err = readFile(s.path(name)); err != nil {
+			return nil, err
 		}
-		table, err := tokens.Parse(content)
-		if err != nil {
-			return fmt.Errorf("%s:%w", path, err)
+		if table, err = tokens.Parse(f[name]); err != nil {
+			return nil, fmt.Errorf("%s:%w", s.path(name), err)
 		}
-		if slices.ContainsFunc(table.Credentials(), func(c tokens.Credential) bool { return c.Name == service }) {
-			return fmt.Errorf("%s already has a token in %s, and %s", service, path, alreadyConnected)
-		}
-		f[n.Name+"/tokens"] = content
 	}
-	return nil
+	return table, nil
 }
 
 // addToken adds a token to the nodes' tokens files in f, and returns the content of a file with that token. A token that
-// the cluster stores would stop working without a majority. The name and the tenant must be valid.
-func (s *setup) addToken(f files, name, tenant string, roles tokens.Roles) []byte {
-	token, line, err := tokens.New(tenant, roles, name)
+// the cluster stores would stop working without a majority. The credential must be valid.
+func (s *setup) addToken(f files, c tokens.Credential) []byte {
+	token, _, err := tokens.New(c.Tenant, c.Roles, c.Name)
 	if err != nil {
 		panic(err)
 	}
 	for _, n := range s.nodes {
-		f[n.Name+"/tokens"] = appendLine(f[n.Name+"/tokens"], line)
+		f[n.Name+"/tokens"] = appendLine(f[n.Name+"/tokens"], c.Line(token))
 	}
 	return []byte(token + "\n")
 }
 
-// addService adds the files that a library needs to f.
-func (s *setup) addService(f files, name string, l layout, ca []byte) {
-	token := bytes.TrimSpace(s.addToken(f, name, name, tokens.RoleGateway))
-	f[name+"/"+serviceFile] = s.forCaller(render(serviceFile, values{"Service": name, "Layout": l, "Token": string(token)}))
-	f[name+"/ca.crt"] = ca
+// addService adds the files that a library needs to f. The service has the name of its credential.
+func (s *setup) addService(f files, c tokens.Credential, l layout, ca []byte) {
+	token := bytes.TrimSpace(s.addToken(f, c))
+	f[c.Name+"/"+serviceFile] = s.forCaller(render(serviceFile, values{"Service": c.Name, "Layout": l, "Token": string(token)}))
+	f[c.Name+"/ca.crt"] = ca
 }

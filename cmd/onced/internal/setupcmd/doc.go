@@ -1,4 +1,4 @@
-// Package setupcmd contains the commands that set up a cluster and its services: init, install, connect, reconnect, and renew.
+// Package setupcmd contains the commands that set up a cluster and its services: init, install, connect, reconnect, renew, and token replace.
 //
 // They work on the setup folder, which the operator keeps off the nodes. It has the authority's key, the operator's token, and
 // a folder for each node and each service. Such a folder holds ordinary settings and secrets, which install copies to a
@@ -9,5 +9,5 @@
 //   - Only init creates a cluster. It stores the new ID in the first node's data directory, which is in no folder. All
 //     settings contain that ID, so no saved folder can create the cluster again.
 //   - A folder or a machine changes its cluster only to one that comes from the same keys. See follows.
-//   - No command replaces a service's secret, token, or tenant.
+//   - No command replaces a service's secret or tenant.
 package setupcmd

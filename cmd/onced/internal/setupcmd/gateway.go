@@ -13,7 +13,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/usertext"
 )
@@ -80,15 +79,11 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 	if err != nil {
 		return err
 	}
-	if err := s.checkPaymentNames(settings); err != nil {
-		return err
-	}
 	text, err := readBlock(c.Config, c.Service, settings.Service == "")
 	if err != nil {
 		return err
 	}
 	f[c.Service+"/"+gatewayFile] = s.forGateway(render(gatewayFile, values{"Layout": l, "Block": text}))
-	f[c.Service+"/"+secretFile] = secretfile.Generate()
 	f[s.targetsFile(c.Service)] = s.targets("onced-gateway", health)
 	f[haproxyFile(c.Service)] = render("haproxy.cfg", values{
 		"Service": c.Service, "ID": s.clusterID, "Layout": l, "Hosts": c.Address, "Port": s.sitePort(),
@@ -119,28 +114,6 @@ func (c *Connect) accountHeader(account routes.Account) (string, error) {
 		}
 	}
 	return account.Header, nil
-}
-
-// checkPaymentNames returns an error if the orders of a new service would be those of another one.
-func (s *setup) checkPaymentNames(settings *routes.Settings) error {
-	for _, service := range s.foldersWith(gatewayFile) {
-		file, err := config.ReadRouteFile(s.path(service, gatewayFile))
-		if err != nil {
-			return err
-		}
-		other, err := file.Compile(nil)
-		if err != nil { // It can need a file that only its machines have. The gateways also report a shared name.
-			continue
-		}
-		for _, p := range settings.Policies {
-			same := func(o *routes.Policy) bool { return o.PaymentName() == p.PaymentName() }
-			if p.HasPays() && slices.ContainsFunc(other.Policies, same) {
-				return fmt.Errorf("%s already uses the name %q in pays, so its order 7 would block or pay this service's order 7: "+
-					"set another name in pays; if both pay the same orders, use the folder of %[1]s instead", service, p.PaymentName())
-			}
-		}
-	}
-	return nil
 }
 
 // readBlock returns the gateway block of a valid file with its comments, and adds the service's name if told to.

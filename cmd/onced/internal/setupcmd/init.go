@@ -128,9 +128,9 @@ func (c *Init) addCluster(f files, s *setup) error {
 	}
 
 	f["env"] = render("env", nil)
-	f["operator-token"] = s.addToken(f, "operator", tokens.FallbackTenant, tokens.RoleOperator|tokens.RoleAdmin|tokens.RoleBackup)
+	f["operator-token"] = s.addToken(f, tokens.Credential{Name: "operator", Tenant: tokens.FallbackTenant, Roles: tokens.RoleOperator | tokens.RoleAdmin | tokens.RoleBackup})
 	f["prometheus/prometheus.yml"] = render("prometheus.yml", values{"Name": s.layout.Name()})
-	f[s.prometheusFile("token")] = s.addToken(f, "prometheus", tokens.FallbackTenant, tokens.RoleMetrics)
+	f[s.prometheusFile("token")] = s.addToken(f, tokens.Credential{Name: "prometheus", Tenant: tokens.FallbackTenant, Roles: tokens.RoleMetrics})
 	f[s.prometheusFile("ca.crt")] = f["ca.crt"]
 	if c.Service == "" {
 		return nil
@@ -138,7 +138,7 @@ func (c *Init) addCluster(f files, s *setup) error {
 	if err := checkServiceName(c.Service); err != nil {
 		return err
 	}
-	s.addService(f, c.Service, s.layout, f["ca.crt"])
+	s.addService(f, tokens.Credential{Name: c.Service, Tenant: c.Service, Roles: tokens.RoleGateway}, s.layout, f["ca.crt"])
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -105,7 +106,7 @@ func aboveRoutes(settings []byte) []byte {
 // tokensOnlyIn returns the last word, which is the name, of each token in a file that the other file lacks.
 func tokensOnlyIn(file, other []byte) (names []string) {
 	for _, line := range usertext.Lines(file) {
-		if words := strings.Fields(line); len(words) > 0 && !bytes.Contains(other, []byte(words[0])) {
+		if words := strings.Fields(strings.TrimSuffix(line, " "+tokens.PrivateMark)); len(words) > 0 && !bytes.Contains(other, []byte(words[0])) {
 			names = append(names, words[len(words)-1])
 		}
 	}

@@ -30,11 +30,17 @@ type Export struct {
 	cli.ClusterFlags
 	DataDir string `placeholder:"DIR" help:"Read the data directory of a stopped node instead of the cluster."`
 	cli.KeyFileFlag
-	File string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
+	File string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant or --service is set."`
 }
 
 // Run writes the export. A file gets its name only when it is complete.
 func (c *Export) Run(a *cli.App) error {
+	if c.DataDir != "" && c.Service != "" {
+		return cli.Refuse(errors.New("--service and --data-dir exclude each other"))
+	}
+	if err := c.UseService(a); err != nil {
+		return err
+	}
 	if c.File == "-" {
 		_, err := c.write(a, a.Stdout)
 		return err
@@ -59,6 +65,8 @@ func (c *Export) Run(a *cli.App) error {
 	owner := "all tenants"
 	if c.Tenant != "" {
 		owner = "the tenant " + c.Tenant
+	} else if c.Service != "" {
+		owner = "the service " + c.Service
 	}
 	fmt.Fprintf(a.Stdout, "%s: the keys of %s, %s in total\n", c.File, owner, terminal.Thousands(keys))
 	return nil
@@ -124,7 +132,8 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 			lines = c.appendLine(lines, last, slices.DeleteFunc(page.Routes, func(s routelist.RouteState) bool {
 				now := onced.InstantOf(time.Now())
 				isLive := c.Tenant == "" && s.LiveUntil > now // A record can name its route in an earlier spelling.
-				return !used[s.Match] && !isLive && !s.Gap.OpenAt(now)
+				isForeign := !stored.InService(s.ID, c.ChosenService()) || c.Tenant != "" && s.Private != onced.ServiceOf(c.Tenant)
+				return isForeign || !used[s.Match] && !isLive && !s.Gap.OpenAt(now)
 			}))
 		}
 		if _, err := to.Write(lines); err != nil {
@@ -138,12 +147,13 @@ func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int,
 // selectKeys returns the part of an item that belongs in the export, and the number of its keys.
 func (c *Export) selectKeys(item admin.Item) (_ admin.Item, keys int, _ error) {
 	if !admin.IsMemoID(item.ID) {
-		if c.Tenant != "" && item.Tenant != c.Tenant {
+		if c.Tenant != "" && item.Tenant != c.Tenant || !stored.InService(item.Tenant, c.ChosenService()) {
 			return admin.Item{}, 0, nil
 		}
 		return item, 1, nil
 	}
 	memos, err := item.Memos()
+	memos = slices.DeleteFunc(memos, func(m stored.Memo) bool { return !m.InService(c.ChosenService()) })
 	if c.Tenant != "" {
 		memos = stored.OnlyTenant(memos, c.Tenant)
 	}

@@ -68,14 +68,17 @@ func (c *conversionFlags) conversion(a *cli.App, f *importFlags) (target importe
 		err = errors.New("--skip-unprotected requires --for gateway")
 	case c.Account != "" && c.For == "redis-port":
 		err = errors.New("--for redis-port uses --tenant instead of --account")
-	case c.For == "gateway":
-		target.Gateway, err = c.gatewayRoutes(a, f)
-		return target, format, err
 	}
 	if err != nil {
 		return target, format, cli.Refuse(err)
 	}
-	return target, format, nil
+	if !f.DryRun {
+		err = f.RequireService(a)
+	}
+	if target.Service = f.ChosenService(); err == nil && c.For == "gateway" {
+		target.Gateway, err = c.gatewayRoutes(a, f)
+	}
+	return target, format, err
 }
 
 // identity returns a text that changes with the flags and with the content of their files.
@@ -122,7 +125,7 @@ func (c *importRedisCommand) Run(a *cli.App) error {
 	source := &importer.Redis{Match: cmp.Or(c.Match, pattern.Glob()), Pattern: pattern, Target: target, Format: format}
 	source.TLS = importer.RedisTLS{CAFile: c.SourceCA, CertFile: c.SourceCert, KeyFile: c.SourceKey}
 	if c.For == "redis-port" {
-		if source.PortTenant = c.Tenant; onced.CheckTenant(c.Tenant) != nil {
+		if source.PortTenant = c.Tenant; onced.CheckFullTenant(c.Tenant) != nil {
 			return cli.Refuse(errors.New("--tenant: set it to the tenant of the application's token, or to default if the nodes have no tokens"))
 		}
 		if c.Token != "" {
@@ -225,8 +228,26 @@ func (c *importJSONLCommand) Run(a *cli.App) error {
 	}
 	c.findRepeats = c.ReportRepeats
 	source := &importer.JSONL{File: file, Tenant: c.Tenant}
+	if !c.DryRun {
+		if err := c.chooseService(a, source); err != nil {
+			return errors.Join(err, file.Close())
+		}
+	}
 	err = c.run(a, source, nil) // An export can be empty.
 	return errors.Join(err, c.importSettings(a, source.Routes))
+}
+
+// chooseService says where the lines go that are not from an export. Without --service, an export covers all services.
+func (c *importJSONLCommand) chooseService(a *cli.App, source *importer.JSONL) error {
+	if c.Service != "" {
+		err := c.UseService(a)
+		source.Service = c.ChosenService()
+		return err
+	}
+	services, err := c.Services(a)
+	source.NeedsService = len(services.Private) > 0
+	c.UseAllServices()
+	return err
 }
 
 // importFlags are the flags of all sources.
@@ -261,7 +282,7 @@ func (c *importFlags) run(a *cli.App, source importer.Source, errEmpty error, op
 		defer cluster.Close(a.Ctx)
 		guards := &guardFinder{Transfer: cluster}
 		defer guards.warn(a.Ctx, a.Stderr, cluster)
-		job.Cluster, job.State = guards, importer.NewState(c.StateFile, append(options, c.Tenant, clusterID, source.Version())...)
+		job.Cluster, job.State = guards, importer.NewState(c.StateFile, append(options, c.Service+c.Tenant, clusterID, source.Version())...)
 		if c.findRepeats {
 			repeats = newRepeatFinder(guards, cluster)
 			job.Cluster = repeats

@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	gatewayroutes "github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/httpapi/confine"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
@@ -33,8 +35,16 @@ func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayrou
 			return nil, err
 		}
 		defer cluster.Close(a.Ctx)
-		search.Records = cluster
-		if l, err = cluster.ListRoutes(a.Ctx); err != nil {
+		services, err := f.Services(a)
+		if err != nil {
+			return nil, err
+		}
+		own := cmp.Or(f.ChosenService(), onced.DefaultService)
+		if named := services.Find(settings.Service); named != "" && named != own {
+			return nil, cli.Refuse(fmt.Errorf("--config: the file is for the service %s, not for %s", settings.Service, f.Service))
+		}
+		search.Records = confine.Keeper{Service: confine.Service(own), Next: cluster}
+		if l, err = (confine.Routes{Service: confine.Service(own), Next: cluster}).ListRoutes(a.Ctx); err != nil {
 			return nil, fmt.Errorf("reading the routes of the cluster: %w", a.CallError(err))
 		}
 	}
