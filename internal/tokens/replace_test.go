@@ -45,7 +45,7 @@ func TestTenantWarningAfterRevocation(t *testing.T) {
 			{Name: "live", Tenant: c.live, Roles: []string{"gateway"}, State: admin.APITokenActive},
 			{Name: "revoked", Tenant: c.revoked, Roles: []string{"gateway"}, State: admin.APITokenRevoked},
 		}
-		if got := (Credential{"new", c.next, RoleGateway}).TenantWarning(nil, cluster); (got != "") != c.warns {
+		if got := (Credential{Name: "new", Tenant: c.next, Roles: RoleGateway}).TenantWarning(nil, cluster); (got != "") != c.warns {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
