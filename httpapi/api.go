@@ -141,9 +141,10 @@ func (a *api) routes() map[string]methods {
 		routes["/v1/cluster/diagnosis"] = methods{"GET": {name: "diagnosis", right: tokens.MayDiagnose, serve: (*call).diagnosis}}
 		routes["/debug/pprof/{name}"] = methods{"GET": profileEndpoint}
 		routes["/v1/backup"] = methods{"GET": {name: "backup", right: tokens.MayBackUp, params: []string{"stale"}, serve: (*call).backup}}
-	}
-	if _, ok := a.Admin.(comparer); ok {
-		addComparison(routes)
+		routes["/v1/cluster/comparison"] = methods{
+			"GET": {name: "compare", right: tokens.MayCompare, params: []string{"cursor"}, serve: (*call).compare},
+		}
+		routes["/v1/cluster/incident"] = methods{"DELETE": {name: "incident_clear", right: tokens.MayCompare, serve: (*call).clearIncident}}
 	}
 	if a.Searcher != nil {
 		routes["/v1/search"] = methods{

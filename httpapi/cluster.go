@@ -44,6 +44,10 @@ type Admin interface {
 	Diagnose(context.Context) admin.Diagnosis
 	// Backup returns a copy of the table. If stale is set, it copies the node's own table, which can be out of date.
 	Backup(ctx context.Context, stale bool) (*admin.Backup, error)
+	// CompareTables returns a page of the differences between the members' tables.
+	CompareTables(ctx context.Context, cursor string) (replicas.Page, error)
+	// ClearIncident ends the incident about such differences, and returns its description.
+	ClearIncident(context.Context) (string, error)
 }
 
 func (c *call) cluster() error {
@@ -270,22 +274,8 @@ func otherCluster(node, cluster, named string) string {
 		"check the caller's list of nodes and its cluster ID", named, node, cluster)
 }
 
-// comparer is an Admin that can compare the tables of the members. The methods are not part of Admin, because programs
-// implement that interface.
-type comparer interface {
-	CompareTables(ctx context.Context, cursor string) (replicas.Page, error)
-	ClearIncident(context.Context) (string, error)
-}
-
-func addComparison(routes map[string]methods) {
-	routes["/v1/cluster/comparison"] = methods{
-		"GET": {name: "compare", right: tokens.MayCompare, params: []string{"cursor"}, serve: (*call).compare},
-	}
-	routes["/v1/cluster/incident"] = methods{"DELETE": {name: "incident_clear", right: tokens.MayCompare, serve: (*call).clearIncident}}
-}
-
 func (c *call) compare() error {
-	page, err := c.Admin.(comparer).CompareTables(c.r.Context(), c.params["cursor"])
+	page, err := c.Admin.CompareTables(c.r.Context(), c.params["cursor"])
 	if c.params["cursor"] == "" {
 		c.audit("compare", err)
 	}
@@ -298,7 +288,7 @@ func (c *call) compare() error {
 func (c *call) clearIncident() error {
 	ctx, cancel := c.context(0, false)
 	defer cancel()
-	cleared, err := c.Admin.(comparer).ClearIncident(ctx)
+	cleared, err := c.Admin.ClearIncident(ctx)
 	c.audit("clear incident", err, slog.String("incident", cleared))
 	if err != nil {
 		return err

@@ -334,7 +334,7 @@ paths:
         '409': {$ref: '#/components/responses/ForgetRefused'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: list
       tags: [reader]
@@ -364,7 +364,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/search:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: search
       tags: [reader]
@@ -402,7 +402,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/decisions:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: decisions
       tags: [operator]
@@ -422,7 +422,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/remembered:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: remembered
       tags: [reader]
@@ -464,7 +464,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/redis/markers:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: marker_list
       tags: [reader]
@@ -514,7 +514,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/erase:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: erase
       tags: [operator]
@@ -592,7 +592,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/import:
-    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: import
       tags: [operator]
@@ -673,7 +673,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/routes:
-    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: route_list
       tags: [operator]
@@ -773,7 +773,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/gap/end:
-    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     post:
       operationId: gap_end
       tags: [operator]
@@ -797,7 +797,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/tokens:
-    parameters: [{$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/service'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
       operationId: token_list
       tags: [admin]
@@ -1251,8 +1251,17 @@ components:
       description: |
         The tenant, if it is not that of the API token. The roles `gateway` and `operator` can choose it, and so can a
         `support` token that is not limited to a tenant. A tenant's name has 1 to 128 characters from `A-Za-z0-9._:@-`.
-      schema: {type: string, pattern: '^[A-Za-z0-9._:@-]{1,128}$'}
+        Operators name the tenant of a private service as `billing/acme` (§3.22).
+      schema: {type: string, pattern: '^([A-Za-z0-9._:@-]{1,40}/)?[A-Za-z0-9._:@-]{1,128}$'}
       example: acme
+    service:
+      name: Onced-Service
+      in: header
+      description: |
+        Limits an operator's call to a private service, or to `default`. If the cluster has a private service, an import, the creation
+        of a service's token, and a change of all tenants or gaps require it. An import of an export can use `*` (§3.22).
+      schema: {type: string}
+      example: default
     requestID:
       name: X-Request-Id
       in: header
@@ -2085,6 +2094,13 @@ components:
         tenant: {type: string, description: 'The tenant of the `Onced-Tenant` header or, without this header, of the token.'}
         roles: {type: array, items: {type: string, x-extensible-enum: [client, gateway, operator, admin, backup, support, metrics]}, description: The roles of the token.}
         reads_all_tenants: {type: boolean, description: The role `support` is not limited to one tenant.}
+        services: {$ref: '#/components/schemas/Services', description: 'Missing if there is only one, or if the token belongs to one.'}
+    Services:
+      description: The services of a cluster (§3.22).
+      type: object
+      properties:
+        default: {type: array, items: {type: string}, description: The tenants of the default service's `gateway` tokens in the tokens file.}
+        private: {type: array, items: {type: string}, description: The private services.}
     Cluster:
       type: object
       required: [cluster_id, node_id, role, leader, term, members, commit_index, applied_index, last_snapshot_index, health, problems]
@@ -2119,6 +2135,7 @@ components:
             The keys whose outcome is unknown, by route. They are counted every 10 seconds, without onced's own records. Missing
             if there are none.
           items: {$ref: '#/components/schemas/UnknownKeys'}
+        services: {$ref: '#/components/schemas/Services', description: Missing if there is only one.}
         unknown_groups:
           type: array
           description: The unknown keys that wait for an operator, the largest group first. Only for tokens that may see all tenants.
@@ -2177,6 +2194,7 @@ components:
         secrets: {type: boolean, description: Gateways encrypt large responses (feature level 8).}
         orders: {type: boolean, description: A route can have `pays` (feature level 9).}
         routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}, description: The routes.}
+        gap_ended: {type: array, items: {type: string}, description: The services for which an operator has ended the gap of the whole cluster.}
         gap: {description: 'The gap of the whole cluster, with the latest times of its routes.', $ref: '#/components/schemas/Gap'}
     Route:
       description: A route as a gateway claims it.
@@ -2184,6 +2202,7 @@ components:
       required: [name, match]
       properties:
         service: {type: string, description: 'The name of the gateway''s service. Without a name, it is `(nodes)` for a gateway in a node, and empty for any other gateway.'}
+        private_service: {type: string, description: 'For operators, the private service whose token has claimed the route. A claim cannot set it.'}
         name: {type: string, description: The pattern in a form that is the same for all spellings of `match`.}
         match: {type: string, description: The pattern as it is configured.}
         settings:
@@ -2232,6 +2251,7 @@ components:
       type: object
       required: [id, route, reason, count, first, last]
       properties:
+        private_service: {type: string, description: The private service of the keys. Missing for the default service.}
         id: {type: string, description: The value for `--group`. Empty for the sum of all groups after the first 20.}
         route: {type: string, description: The route of the keys.}
         reason: {type: string, description: 'Why their outcomes are unknown, with `*` in place of addresses.'}
@@ -2490,6 +2510,7 @@ components:
         roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
         tenant: {type: string, description: Required for the `client` role. It limits the `support` role to one tenant.}
         default_tenant: {type: string, description: 'The tenant of calls that name none, for the `gateway`, `operator`, and `backup` roles.'}
+        private: {type: boolean, description: 'Creates the private service in the full name of the tenant, unless it exists.'}
         expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
         token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
     TokenRevokeRequest:

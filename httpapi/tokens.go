@@ -99,7 +99,7 @@ func (c *call) checkServiceOf(ctx context.Context, t tokens.Credential, create b
 	case service != "":
 		return c.tokenAuth().findService(ctx, service, create)
 	case create || c.service != "" && c.service != onced.DefaultService:
-		return onced.Problemf(onced.CodeInvalidRequest, "the token of a private service needs a tenant such as billing/default")
+		return onced.Problemf(onced.CodeInvalidRequest, "the token of a private service needs that service in its tenant, as in billing/acme")
 	case t.IsConfined():
 		return cmp.Or(c.tokenAuth().checkTenant(ctx, t, t.DefaultTenant()), c.requireService())
 	}

@@ -526,6 +526,7 @@ func TestCachedCounts(t *testing.T) {
 func TestRoutesSurvive(t *testing.T) {
 	path := t.TempDir()
 	d, want := mustOpen(t, path), filled[fsm.Routes]()
+	want.List[0].ID = want.List[0].Private + "/" + want.List[0].ID // The service is stored as a part of the digest.
 	commit(t, d.Table(), 1, func(tx *Tx) { tx.PutMeta(fsm.Meta{RaisedLevel: fsm.RouteLevel, Routes: want}) })
 	commit(t, d.Table(), 2, func(*Tx) {})
 	successor := newCluster

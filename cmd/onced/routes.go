@@ -142,14 +142,13 @@ type routesAccept struct {
 	cli.ClusterFlags
 	cli.ConfirmFlags
 	Digests []string `arg:"" optional:"" name:"digest" help:"The settings to accept, from onced routes. Without them, all changes that gateways ask for, except a return to retired settings."`
-
-	service string // --service, which can also be the name that a gateway declares
 }
 
 // Run describes the consequences, asks for confirmation, and accepts the changes.
 func (c *routesAccept) Run(a *cli.App) error {
-	c.service, c.Service = c.Service, ""
-	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
+	all := c.ClusterFlags
+	all.Service = "" // Here, it can also be the name that a gateway declares.
+	return withRoutes(a, &all, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
@@ -234,8 +233,8 @@ func (c *routesAccept) choose(l *routelist.RouteList) ([]*routelist.RouteState, 
 	})
 	routes := slices.DeleteFunc(slices.Clone(requested), func(s *routelist.RouteState) bool { return s.Status == routelist.RouteRetired })
 	switch {
-	case len(requested) == 0 && c.service != "":
-		return nil, cli.Refuse(fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.service))
+	case len(requested) == 0 && c.Service != "":
+		return nil, cli.Refuse(fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.Service))
 	case len(requested) == 0:
 		return nil, cli.Refuse(errors.New("nothing to accept: no gateway asks for a change that hides live keys; first reload or restart one with the new settings"))
 	case len(routes) == 0:
@@ -254,7 +253,7 @@ func (c *routesAccept) choose(l *routelist.RouteList) ([]*routelist.RouteState, 
 
 // selects reports whether a route fits --service.
 func (c *routesAccept) selects(s *routelist.RouteState) bool {
-	return stored.InService(s.ID, c.service) || s.Service == c.service
+	return stored.InService(s.ID, c.Service) || s.Service == c.Service
 }
 
 func (c *routesAccept) chooseByDigest(l *routelist.RouteList) ([]*routelist.RouteState, error) {
@@ -265,7 +264,7 @@ func (c *routesAccept) chooseByDigest(l *routelist.RouteList) ([]*routelist.Rout
 	for _, s := range routes {
 		switch {
 		case !c.selects(s):
-			return nil, cli.Refuse(fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.service))
+			return nil, cli.Refuse(fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.Service))
 		case len(l.Hides(s.Claim())) == 0:
 			return nil, cli.Refuse(fmt.Errorf("nothing to accept for %s: it is already accepted, or hides no live keys, so gateways can use it", s.ID))
 		}

@@ -41,15 +41,12 @@ type privateFlag struct {
 	Private bool `env:"-" help:"Create --service as a private service, with its own keys. Leave this out when you replace a token."`
 }
 
-// tenantIn returns the full tenant for a token of a service. service and tenant can be "".
-func (f privateFlag) tenantIn(service, tenant string, roles tokens.Roles) (string, error) {
-	if service != "" && onced.ServiceOf(tenant) == "" && (tenant != "" || roles&tokens.RoleGateway != 0) {
-		tenant = onced.FullTenant(service, cmp.Or(tenant, tokens.FallbackTenant))
+// tenantIn returns the full tenant for a token of a service. Both can be "". Only the role gateway has a default in a service.
+func tenantIn(service, tenant string, roles tokens.Roles) string {
+	if service == "" || onced.ServiceOf(tenant) == service || tenant == "" && roles&tokens.RoleGateway == 0 {
+		return tenant
 	}
-	if !stored.InService(tenant, service) || f.Private && onced.ServiceOf(tenant) == "" {
-		return "", cli.Refuse(errors.New("the token of a private service needs --service with its name, and the role gateway or a --tenant of that service"))
-	}
-	return tenant, nil
+	return onced.FullTenant(service, cmp.Or(tenant, tokens.FallbackTenant))
 }
 
 // Run prints the token, which is not stored anywhere, and the line for the tokens file.
@@ -58,11 +55,11 @@ func (c *tokenNewCommand) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(fmt.Errorf("role: %w", err))
 	}
-	if c.Tenant, err = c.tenantIn(c.Service, c.Tenant, roles); err != nil {
-		return err
-	}
-	if c.Tenant == "" {
+	if c.Tenant = tenantIn(c.Service, c.Tenant, roles); c.Tenant == "" {
 		return cli.Refuse(errors.New("missing flags: --tenant=NAME"))
+	}
+	if c.Private && onced.ServiceOf(c.Tenant) == "" {
+		return cli.Refuse(errors.New("--private: name the new service with --service"))
 	}
 	token, line, err := tokens.New(c.Tenant, roles, c.Name)
 	if err != nil {
@@ -140,7 +137,7 @@ func (c *tokenCreateCommand) Run(a *cli.App) error {
 }
 
 // chooseService puts the token's tenant into --service.
-func (c *tokenCreateCommand) chooseService(a *cli.App, roles tokens.Roles) (err error) {
+func (c *tokenCreateCommand) chooseService(a *cli.App, roles tokens.Roles) error {
 	service, tenant := c.Service, &c.Tenant
 	if roles&tokens.ReachAllTenants != 0 {
 		tenant = &c.DefaultTenant
@@ -151,11 +148,11 @@ func (c *tokenCreateCommand) chooseService(a *cli.App, roles tokens.Roles) (err 
 		return err
 	}
 	if c.ChosenService() != onced.DefaultService {
-		*tenant, err = c.tenantIn(service, *tenant, roles)
+		*tenant = tenantIn(service, *tenant, roles)
 	} else if roles&tokens.RoleGateway != 0 {
 		*tenant = cmp.Or(*tenant, service) // The names of the default service are the tenants of its tokens.
 	}
-	return err
+	return nil
 }
 
 // warn points out where a new token may not do what its creator expects.

@@ -28,8 +28,8 @@ const ServiceLevel = 14
 
 // Services are the services of a cluster. They are zero if there is only one.
 type Services struct {
-	Default []string `json:"default"` // the tenants of the default service's gateways and libraries in the tokens file
-	Private []string `json:"private"`
+	Default []string `json:"default,omitempty"` // the tenants of the default service's gateways and libraries in the tokens file
+	Private []string `json:"private,omitempty"`
 }
 
 // DefaultName returns how operators know the default service. If programs with several names share it, none stands for all.

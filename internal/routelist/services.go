@@ -61,7 +61,7 @@ func ServicesDiffer(a, b *RouteState) bool {
 
 // SharedNameCure says what to do about a result of SharedNames.
 const SharedNameCure = "unless they mean the same orders, give each service its own name in pays, once_per, or one_at_a_time; " +
-	"see docs/cluster.md#several-services"
+	"see docs/upgrade.md#services-that-already-share"
 
 // guardName matches the quoted name in a result of routelist.DescribeGuard.
 var guardName = regexp.MustCompile(`, name (".*")`)

@@ -149,7 +149,7 @@ func TestFileAsPeopleSaveIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := table.Lookup(token); got != (Credential{"ann", "acme", RoleClient | RoleAdmin}) {
+		if got, _ := table.Lookup(token); got != (Credential{Name: "ann", Tenant: "acme", Roles: RoleClient | RoleAdmin}) {
 			t.Errorf("got %v", got)
 		}
 		if _, ok := table.Lookup(revoked); ok {

@@ -12,7 +12,7 @@ import (
 func (f *Facts) checkRoutes(c *Check) {
 	if names := f.Status.Services.Default; len(names) > 1 { // Those that have chosen to share have one name.
 		c.add(Note, "the services "+someOf(names)+" share their keys and orders, and can read each other's responses",
-			"unless they pay the same orders, keep their names apart, or move one; see docs/cluster.md#services-that-already-share")
+			"unless they pay the same orders, keep their names apart, or move one; see docs/upgrade.md#services-that-already-share")
 	}
 	l := f.Status.Routes
 	if l == nil || len(l.Routes) == 0 {

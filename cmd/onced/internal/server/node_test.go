@@ -41,6 +41,8 @@ func (n *fakeNode) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistor
 
 func (n *fakeNode) Discard(context.Context, onced.ID, onced.Token) error { return nil }
 
+func (*fakeNode) PrivateServices() []string { return nil }
+
 func (*fakeNode) UnconfirmedOrders() ([]onced.Record, error) { return nil, nil }
 
 func (n *fakeNode) ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error) {

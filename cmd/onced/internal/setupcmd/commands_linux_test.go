@@ -61,11 +61,12 @@ func installed(t *testing.T) machine {
 
 func (m machine) run(command string) (string, error) {
 	var commands struct {
-		Init      Init      `cmd:""`
-		Install   Install   `cmd:""`
-		Connect   Connect   `cmd:""`
-		Reconnect Reconnect `cmd:""`
-		Renew     Renew     `cmd:""`
+		Init      Init         `cmd:""`
+		Install   Install      `cmd:""`
+		Connect   Connect      `cmd:""`
+		Reconnect Reconnect    `cmd:""`
+		Renew     Renew        `cmd:""`
+		Replace   ReplaceToken `cmd:""`
 	}
 	args := strings.Fields(strings.NewReplacer("ROOT", m.root, "NET", m.network).Replace(command))
 	parsed, err := kong.Must(&commands).Parse(args)
@@ -262,14 +263,12 @@ func TestSecondCluster(t *testing.T) {
 func TestConnect(t *testing.T) {
 	m := installed(t)
 	m.want("setup/payments/gateway.yaml", "  service: payments\n", "# the service\n")
-	const tickets = "connect tickets --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.11"
+	const tickets = "connect tickets --private --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.11"
 	m.refuses(connectGateway, "payments is already connected")
-	m.must("connect jobs --setup ROOT/setup")
+	m.must("connect jobs --share payments --setup ROOT/setup")
 	m.refuses("connect jobs --setup ROOT/setup", "jobs is already connected")
 	m.refuses("connect tickets --setup ROOT/setup 10.0.1.1", "needs both --config and the addresses")
 	m.refuses("connect tickets --setup ROOT", "is not a folder that onced init has written")
-	m.refuses(tickets, `payments already uses the name "payment"`)
-	m.edit("routes.yaml", "pays: {", "pays: {name: tickets, ")
 	m.refuses(tickets+" --auth-proxy 10.0.3.1", "only with account: header:NAME")
 	m.edit("routes.yaml", "authorization", "header:X-Account")
 	m.refuses(tickets, "any caller could choose an account")
@@ -278,7 +277,7 @@ func TestConnect(t *testing.T) {
 	m.must(tickets + " --auth-proxy 10.0.3.1,10.0.4.0/24")
 	m.want("setup/tickets-haproxy.cfg", "del-header X-Account unless { src 10.0.3.1 10.0.4.0/24 }", "bind :8444 ")
 	m.want("setup/payments-haproxy.cfg", "bind :443 ")
-	m.want("setup/n3/tokens", " payments gateway payments\n", " tickets gateway tickets\n")
+	m.want("setup/n3/tokens", " payments gateway payments\n", " tickets/default gateway tickets private\n")
 	if m.read("setup/tickets/gateway-secret") == m.read("setup/payments/gateway-secret") {
 		t.Error("two services have the same secret")
 	}
@@ -301,23 +300,23 @@ func TestConnect(t *testing.T) {
 func TestServicesShareAMachine(t *testing.T) {
 	m := installed(t)
 	m.edit("routes.yaml", "pays: {", "pays: {name: tickets, ")
-	const tickets = "connect tickets --setup ROOT/setup --config ROOT/routes.yaml "
+	const tickets = "connect tickets --private --setup ROOT/setup --config ROOT/routes.yaml "
 	m.refuses(tickets+"10.0.1.3 10.0.1.2", "payments already has a gateway at 10.0.1.2:8482")
 
 	// Only the machine knows about a library, or another of its addresses.
 	m.must(tickets + "10.0.1.3")
-	m.must("connect jobs --setup ROOT/setup")
+	m.must("connect jobs --share payments --setup ROOT/setup")
 	m.refuses("install ROOT/setup/tickets", "connect tickets with --instance 2;")
 
 	// The cluster does not respond, so the service could be live, with routes that routes.yaml lacks.
 	m.refuses(tickets+"10.0.1.3 --instance 2", "If it has never run, see docs/cluster.md#start-over")
 	m.refuses("connect tickets --setup ROOT/setup --instance 2", "tickets is already connected")
 	m.write("seats.yaml", strings.Replace(routesFile, "pays: {", "pays: {name: seats, ", 1))
-	m.must("connect seats --setup ROOT/setup --config ROOT/seats.yaml 10.0.1.4")
+	m.must("connect seats --private --setup ROOT/setup --config ROOT/seats.yaml 10.0.1.4")
 	m.want("setup/seats-haproxy.cfg", "bind :8445 ")
 	m.remove("setup/tickets")
 	for _, file := range []string{"setup/n1/tokens", "setup/n2/tokens", "setup/n3/tokens"} {
-		m.write(file, regexp.MustCompile(`.* tickets\n`).ReplaceAllString(m.read(file), ""))
+		m.write(file, regexp.MustCompile(`.* tickets private\n`).ReplaceAllString(m.read(file), ""))
 	}
 	m.must(tickets + "10.0.1.3 --instance 2")
 	m.want("setup/tickets-haproxy.cfg", "bind :8446 ", "10.0.1.3:8090")
@@ -337,7 +336,7 @@ func TestServicesShareAMachine(t *testing.T) {
 	m.refuses("install ROOT/setup/payments", "lacks the secret in "+m.root+"/etc/onced/gateway-secret")
 
 	m.otherCluster()
-	m.must("connect billing --setup ROOT/other --instance 2")
+	m.must("connect billing --private --setup ROOT/other --instance 2")
 	m.refuses("install ROOT/other/billing", "has the files of the service tickets")
 }
 
@@ -386,7 +385,7 @@ func TestInstallKeepsEdits(t *testing.T) {
 	m.want("etc/onced/tokens", "All are revoked")
 	m.want("etc/onced/tls.key", m.read("setup/n1/tls.key"))
 
-	m.must("connect jobs --setup ROOT/setup")
+	m.must("connect jobs --share payments --setup ROOT/setup")
 	m.refuses("install ROOT/setup/n1", "tokens was edited or written on this machine")
 	m.write("etc/onced/tokens", m.read("setup/n1/tokens"))
 	m.must("install ROOT/setup/n1")
