@@ -127,3 +127,14 @@ func TestAPITokensDuringElection(t *testing.T) {
 		calls.Wait()
 	})
 }
+
+// TestPrivateServiceNeedsItsLevel matters because an older node would compute other rows for the service's orders.
+func TestPrivateServiceNeedsItsLevel(t *testing.T) {
+	older := func(cfg *cluster.Config) { cfg.SetMaxLevel(admin.ServiceLevel - 1) }
+	inVirtualTime(t, older, func(c *virtualCluster) {
+		_, err := c.nodes[0].ChangeAPITokens(c.t.Context(), admin.APITokenChange{AddService: "billing"})
+		if codeOf(err) != onced.CodeUnavailable || c.nodes[0].PrivateServices() != nil {
+			c.t.Errorf("got %v, and the services %q", err, c.nodes[0].PrivateServices())
+		}
+	})
+}
