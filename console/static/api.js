@@ -49,10 +49,11 @@ export function resumeSession() { share = localStorage.getItem(storageKey) ?? ''
 // hasSession reports whether there is a session. Nodes without tokens need none.
 export function hasSession() { return share !== ''; }
 
-// get calls GET /v1/PATH with the query parameters that are set.
-export async function get(path, parameters = {}, tenant) {
+// get calls GET /v1/PATH with the query parameters that are set. A service limits the call to its keys.
+export async function get(path, parameters = {}, tenant, service) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value !== undefined));
-  return (await send('GET', `v1/${path}${query.size ? `?${query}` : ''}`, {headers: tenantHeader(tenant)})).json();
+  const headers = {...tenantHeader(tenant), ...service && {'Onced-Service': service}};
+  return (await send('GET', `v1/${path}${query.size ? `?${query}` : ''}`, {headers})).json();
 }
 
 export async function post(path, body, tenant) { await send('POST', `v1/${path}`, {body, headers: tenantHeader(tenant)}); }

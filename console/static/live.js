@@ -4,7 +4,7 @@ import {send} from './api.js';
 
 // live dispatches the events "cluster", "notices", and "connected" when the value of the same name changes.
 export const live = Object.assign(new EventTarget(), {
-  /** @type {{routes?: {routes: import('./routes.js').Route[]}, observing?: string[]} | null} */
+  /** @type {{routes?: {routes: import('./routes.js').Route[]}, observing?: string[], services?: import('./session.js').Services} | null} */
   cluster: null, // the last response of GET /v1/cluster
   notices: null, // the last elections and warnings, newest first; null if the caller may not read them
   connected: false, // whether this node responds

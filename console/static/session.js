@@ -3,6 +3,9 @@
 import {element} from './dom.js';
 import {get, resumeSession, signIn} from './api.js';
 
+/** @typedef {{default: string[], private: string[]}} Services */
+
+/** @type {{name: string, tenant: string, roles: string[], reads_all_tenants: boolean, services?: Services}} */
 export const session = {name: '', tenant: '', roles: [], reads_all_tenants: false};
 
 const has = (...roles) => session.roles.some(role => roles.includes(role));
@@ -14,7 +17,7 @@ export function mayReadDecisions() { return has('operator', 'support'); }
 export function mayReadHealth() { return session.roles.some(role => role !== 'metrics'); }
 export function mayReadTraffic() { return has('client', 'operator', 'gateway', 'admin', 'backup') || session.reads_all_tenants; }
 
-function use(caller) { Object.assign(session, {reads_all_tenants: false}, caller); }
+function use(caller) { Object.assign(session, {reads_all_tenants: false, services: undefined}, caller); }
 
 // resume reports whether the browser is signed in or the node needs no token.
 export async function resume() {
