@@ -2,6 +2,7 @@
 
 import {get, keyPath} from './api.js';
 import {decisionTitle, freesKey, isStep} from './records.js';
+import {mayChooseTenant} from './session.js';
 
 /**
  * The types are the parts of the API's responses that the history needs.
@@ -28,6 +29,19 @@ export async function loadHistory(id) {
   const settled = history.steps.filter(({attempts}) => history.decisions && attempts.some(({settled_by}) => settled_by === 'operator'));
   await Promise.all(settled.map(async step => step.decisions = (await loadHistory(step.record)).decisions));
   return history;
+}
+
+/**
+ * listDecisions returns the newest decisions. A service's own token gets none beside other services, even with the role support.
+ * @param {object} parameters
+ * @param {string} [service]
+ * @returns {Promise<Decision[]>}
+ */
+export function listDecisions(parameters, service) {
+  return get('decisions', {...parameters, all_tenants: mayChooseTenant() || undefined}, undefined, service).then(page => page.decisions, error => {
+    if (error.status !== 403) throw error;
+    return [];
+  });
 }
 
 /**

@@ -32,6 +32,11 @@ export function overview(_parameters, signal) {
     series: [{name: 'p50', label: 'Median', color: 'blue'}, {name: 'p99', label: '99th percentile', color: 'amber'}],
   });
 
+  const page = element('div', {class: 'overview'}, health, figures, reports, element('div', {class: 'charts'}, requests, latency),
+    element('section', {class: 'card'}, element('h2', {}, 'Nodes'), nodes),
+    events);
+  const limited = element('p', {class: 'hint'}, 'This token belongs to one of several services. You can look up its keys, but see only the health of the cluster.');
+
   // showHealth replaces the text only if it is different, because screen readers read every change aloud.
   function showHealth(state, headline, details, link) {
     const text = [headline, ...details].join('\n');
@@ -56,6 +61,10 @@ export function overview(_parameters, signal) {
     else if (cluster.unconfirmed_orders) showHealth('degraded', `${plural(cluster.unconfirmed_orders.count, 'paid order is', 'paid orders are')} unconfirmed`, details);
     else if (hasWarnings(cluster)) showHealth('degraded', 'Some operations may be unprotected', details);
     else showHealth('healthy', 'All is well', details);
+    if (mayReadTraffic() && hasOnlyHealth(cluster)) { // The figures would claim that nothing happens.
+      if (!page.contains(limited)) page.replaceChildren(health, limited);
+      return;
+    }
     const unfinishedFigure = (title, count, text) => count > 0 ? figure(title, mayChooseTenant() ? element('a', {href: unfinishedLink}, number(count)) : number(count), text) : '';
     figures.replaceChildren(
       figure(['Replays', live.replaysSince && [' since ', time(live.replaysSince)]], number(live.replays),
@@ -90,10 +99,12 @@ export function overview(_parameters, signal) {
     return element('div', {class: 'overview'}, health,
       element('p', {class: 'hint'}, `You can look up the keys of the tenant ${session.tenant}, but not change them. The audit log records the responses that you open.`));
   }
-  return element('div', {class: 'overview'}, health, figures, reports, element('div', {class: 'charts'}, requests, latency),
-    element('section', {class: 'card'}, element('h2', {}, 'Nodes'), nodes),
-    events);
+  return page;
 }
+
+// hasOnlyHealth reports whether the node has left out all that a service must not learn about the others.
+// A full status has the start of at least the node itself.
+function hasOnlyHealth({members, node_id}) { return members.some(({id, started_at}) => id === node_id && !started_at); }
 
 // unknownCount returns the number of unknown keys, without unfinished operations.
 export function unknownCount(cluster) { return sumRoutes(cluster, ({count, unfinished = 0}) => count - unfinished); }
