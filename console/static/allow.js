@@ -4,6 +4,7 @@ import {element, plural} from './dom.js';
 import {get, keyPath, post} from './api.js';
 import {guardedThing, guardsOf} from './guards.js';
 import {keyLink, summary} from './records.js';
+import {inService, ownerOf, serviceOf} from './services.js';
 
 /** @typedef {import('./guards.js').Operation} Operation */
 /** @typedef {import('./guards.js').Guard} Guard */
@@ -29,7 +30,7 @@ export function allow(record, guard, done) {
     done();
   }
   const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
-    element('h2', {id: 'question'}, 'Allow another operation for ', guardedThing(record, guard), '?'),
+    element('h2', {id: 'question'}, 'Allow another operation for ', guardedThing(record, guard), inService(ownerOf(record)), '?'),
     element('p', {}, element('code', {}, record.key), ' ', element('small', {}, summary({request: '', route: '', ...record}))),
     element('p', {class: 'warning'}, 'The guard ', element('code', {}, guard.name),
       ' then ignores this key, so one more operation can succeed. This does not undo the first one, so a customer may pay twice. You cannot take it back.'),
@@ -45,7 +46,7 @@ export function allow(record, guard, done) {
 }
 
 /**
- * otherBlockers returns the other records that a guard counts.
+ * otherBlockers returns the other records that a guard counts. No guard reaches beyond its service.
  * @param {Operation} record
  * @param {Guard} guard
  */
@@ -56,12 +57,14 @@ async function otherBlockers(record, {label, name, across_accounts}) {
   const isCounted = other => !other.declined && !other.allowed && keyLink(other) !== keyLink(record) && guardsOf(other).some(
     guard => [name, record.once_per?.name].includes(guard.name) && (other.tenant === record.tenant || guard.across_accounts) &&
       (other.erased_labels !== undefined || other.labels?.[guard.label] === value)); // The search has compared the digests.
+  /** @param {Operation} other */
+  const hasSameService = other => serviceOf(other.tenant) === serviceOf(record.tenant);
   /** @type {Operation[]} */
   const found = [];
   let cursor;
   do {
     const page = await get('keys', {label_value: value, all_tenants: across_accounts, limit: 1000, cursor}, across_accounts ? undefined : record.tenant);
-    found.push(...page.records.filter(isCounted));
+    found.push(...page.records.filter(hasSameService).filter(isCounted));
     cursor = page.next_cursor;
   } while (cursor);
   return found;

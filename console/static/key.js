@@ -10,7 +10,8 @@ import {explainNamed, resume} from './named.js';
 import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
 import {unconfirmedAdvice} from './reports.js';
 import {responseView} from './response.js';
-import {hasLookup, serviceName} from './routes.js';
+import {gatewayName, hasLookup} from './routes.js';
+import {inService, ownerOf} from './services.js';
 import {maySettle} from './session.js';
 import {searchPage} from './search.js';
 import {settle} from './settle.js';
@@ -21,8 +22,9 @@ const attemptsLevel = 6; // the feature level from which a cluster keeps earlier
 const orderPaid = 'The lookup said that the order is paid';
 
 // keyPage returns the page of a key. If the parameters do not identify it completely, it searches for the key.
-export async function keyPage({tenant, scope, key, digest}, signal) {
-  if (!tenant || scope === undefined || !key) return searchPage({tenant, scope, key, digest}, signal);
+// guessed means that the search has chosen the service.
+export async function keyPage({tenant, scope, key, digest, service, guessed}, signal) {
+  if (!tenant || scope === undefined || !key) return searchPage({tenant, scope, key, digest, service}, signal);
   const content = element('div'), warning = element('p', {class: 'problem', role: 'status'});
   let shown, updated;
   async function refresh() {
@@ -36,7 +38,7 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
     record.step ??= history.step;
     if (record.order_status === 'paid') delete record.response; // It is only a placeholder.
     const latest = JSON.stringify([record, history, mayRepeat(record), history.steps.map(step => mayRepeat(step.record)),
-      keepsAttempts(), serviceName(record), hasLookup(record)]);
+      keepsAttempts(), ownerOf(record), gatewayName(record), hasLookup(record)]);
     updated = new Date().toISOString();
     warning.replaceChildren();
     if (latest === shown) return;
@@ -52,7 +54,9 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
   if (!live.cluster) live.addEventListener('cluster', update, {signal, once: true});
   const timer = setInterval(() => document.hidden || update(), refreshInterval);
   signal.addEventListener('abort', () => clearInterval(timer));
-  return element('div', {class: 'key'}, warning, content);
+  const guess = guessed && element('p', {class: 'warning guess'}, `The link names no service. This key was found${inService(ownerOf({tenant}))}. `,
+    'If another service has logged the link, this is a different key.');
+  return element('div', {class: 'key'}, warning, guess, content);
 }
 
 // sections returns the content of the page. refresh updates the page after the key is settled.
@@ -62,7 +66,8 @@ function sections(record, history, refresh) {
   return [
     element('section', {class: `answer ${failed ? 'failed' : record.unfinished ? 'unfinished' : record.state}`},
       element('p', {class: 'eyebrow'},
-        step ? ['Step ', element('code', {}, step.name), ' of ', element('a', {href: keyLink({...step, tenant})}, step.key)] : element('code', {}, record.key), ` · ${tenant}`),
+        step ? ['Step ', element('code', {}, step.name), ' of ', element('a', {href: keyLink({...step, tenant})}, step.key)] : element('code', {}, record.key),
+        ` · ${tenant}${inService(ownerOf(record))}`),
       element('h1', {}, headline), details.map(detail => element('p', {}, detail)), element('p', {}, element('strong', {}, 'A retry now '), retry),
       standing(record).map(sentence => element('p', {class: 'standing'}, sentence)),
       element('div', {class: 'actions'}, maySettle() && settleButtons(record, history, refresh), element('button', {click: copyLink}, 'Copy link'))),
@@ -218,13 +223,14 @@ function timeline(record, history) {
 }
 
 const labels = {
-  tenant: 'Tenant', scope: 'Scope', route: 'Route', request: 'Request', service: 'Service', fingerprint: 'Fingerprint', attempt: 'Attempt',
-  token: 'Token', owner: 'Owner', lease: 'Lease', timeout: 'Timeout', on_lapse: 'If the lease expires',
+  tenant: 'Tenant', scope: 'Scope', route: 'Route', request: 'Request', service: 'Service', gateway: 'Gateway', fingerprint: 'Fingerprint',
+  attempt: 'Attempt', token: 'Token', owner: 'Owner', lease: 'Lease', timeout: 'Timeout', on_lapse: 'If the lease expires',
 };
 
 function facts(record, history) {
   const {count, since, complete} = history.replays;
-  const values = {...record, service: serviceName(record), attempt: record.attempt && attemptNumber(record, history)};
+  const gateway = gatewayName(record), service = ownerOf(record) || gateway;
+  const values = {...record, service, gateway: gateway !== service && gateway, attempt: record.attempt && attemptNumber(record, history)};
   if (record.steps || record.operation) values.on_lapse = 'resume';
   const fact = (label, ...value) => element('div', {}, element('dt', {}, label), element('dd', {}, value));
   return element('dl', {class: 'facts'},

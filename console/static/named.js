@@ -2,6 +2,7 @@
 
 import {element, time} from './dom.js';
 import {keyPath, post} from './api.js';
+import {inService, ownerOf} from './services.js';
 
 /** @typedef {import('./guards.js').Operation} Operation */
 
@@ -62,7 +63,7 @@ export function resume(record, done) {
     done();
   }
   const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
-    element('h2', {id: 'question'}, 'Resume this operation?'),
+    element('h2', {id: 'question'}, `Resume this operation${inService(ownerOf(record))}?`),
     element('p', {}, 'The steps of ', element('code', {}, record.key), ' that are done return their stored results, and the others run.'),
     element('label', {class: 'field'}, element('span', {}, 'Why can it continue?'), reason), problem,
     element('div', {class: 'actions'}, submit, element('button', {type: 'button', click: () => dialog.close()}, 'Cancel'))));

@@ -5,11 +5,12 @@ import {get, keyPath} from './api.js';
 import {blockEnd, guardedThing, guardsOf, labelLinks} from './guards.js';
 import {isInternal, isStep, keyLink, requestLine, stateName} from './records.js';
 import {table} from './reports.js';
+import {inService, localName, ownerOf, serviceOf, services} from './services.js';
 
 /**
  * @typedef {import('./guards.js').Operation} Operation
  * @typedef {{tenant?: string, scope?: string}} Where Without a tenant, a search covers all of them.
- * @typedef {{title: unknown[], parameters: {label?: string, label_value?: string, account?: string}}} Query
+ * @typedef {{title: unknown[], parameters: {label?: string, label_value?: string, account?: string}, service?: string}} Query
  * @typedef {{element: HTMLElement, has: (record: Operation) => boolean}} List
  */
 
@@ -36,11 +37,15 @@ function isLabelValue(text) {
 }
 
 /**
- * accountQuery returns the query for the keys of an account.
+ * accountQuery returns the query for the keys of an account. Like a tenant, it can begin with a private service, as in billing/ann.
  * @param {string} account
  * @returns {Query}
  */
-export function accountQuery(account) { return {title: ['of the account ', element('bdi', {}, account)], parameters: {account}}; }
+export function accountQuery(account) {
+  const title = ['of the account ', element('bdi', {}, account)], service = serviceOf(account), local = localName(account);
+  const isFullName = local !== account && local !== '' && services().includes(service);
+  return isFullName ? {title, parameters: {account: local}, service} : {title, parameters: {account}};
+}
 
 /**
  * findOperations returns a list with the first page of the operations, or undefined if there are none.
@@ -49,7 +54,7 @@ export function accountQuery(account) { return {title: ['of the account ', eleme
  * @param {AbortSignal} signal
  * @returns {Promise<List | undefined>}
  */
-export async function findOperations({title, parameters}, {tenant, scope}, signal) {
+export async function findOperations({title, parameters, service}, {tenant, scope}, signal) {
   /** @type {Operation[]} */
   const records = [];
   /** @type {string | undefined} */
@@ -62,7 +67,7 @@ export async function findOperations({title, parameters}, {tenant, scope}, signa
     let added;
     do {
       /** @type {{records: Operation[], next_cursor?: string}} */
-      const page = await get('keys', {...parameters, scope, all_tenants: !tenant || undefined, limit: pageSize, cursor}, tenant);
+      const page = await get('keys', {...parameters, scope, all_tenants: !tenant || undefined, limit: pageSize, cursor}, tenant, service);
       added = page.records.filter(record => !isInternal(record) && !isStep(record));
       cursor = page.next_cursor;
     } while (cursor && added.length === 0 && !signal.aborted);
@@ -70,7 +75,8 @@ export async function findOperations({title, parameters}, {tenant, scope}, signa
     records.sort(byStart);
     await addResponses(added);
     heading.replaceChildren(element('span', {}, cursor ? 'At least ' : '', plural(records.length, 'operation'), ' ', title));
-    const several = parameters.account && new Set(records.map(record => record.tenant)).size > 1;
+    const tenants = [...new Set(records.map(record => record.tenant))];
+    const several = parameters.account && tenants.length > new Set(tenants.map(serviceOf)).size;
     content.replaceChildren(...several ? [element('p', {class: 'hint'}, 'This account has several tenants. Each login provider has its own, so they can be different customers.')] : [],
       ...parameters.label_value ? blockNotes(records) : [], ...repeatGroups(records).map(repeatCard), operationTable(records));
     incomplete.hidden = !cursor;
@@ -131,7 +137,8 @@ function resultView(record) {
 function blockNotes(records) {
   const blocking = records.filter(record => record.blocks);
   return blocking.length > maxBlockNotes ? [] : blocking.map(record => element('p', {class: 'block'},
-    element('code', {}, record.key), ' blocks new keys for ', guardedThing(record, guardsOf(record)[0]), '. The block ends ', blockEnd(record), '.'));
+    element('code', {}, record.key), ' blocks new keys for ', guardedThing(record, guardsOf(record)[0]), inService(ownerOf(record)),
+    '. The block ends ', blockEnd(record), '.'));
 }
 
 /**
@@ -155,7 +162,7 @@ function repeatCard(group) {
   const tenantsDiffer = group.some(({tenant}) => tenant !== group[0].tenant);
   const counts = [...new Set(results)].map(text => `${number(results.filter(other => other === text).length)} ${text}`);
   return element('section', {class: 'card repeats'},
-    element('h2', {}, plural(group.length, 'key'), kind && [' for ', element('bdi', {}, kind)], `: ${counts.join(', ')}`),
+    element('h2', {}, plural(group.length, 'key'), kind && [' for ', element('bdi', {}, kind)], inService(ownerOf(group[0])), `: ${counts.join(', ')}`),
     element('ol', {}, group.map(record => element('li', {},
       element('a', {href: keyLink(record)}, record.key), element('small', {}, time(record.created_at), tenantsDiffer && ` · ${record.tenant}`), resultView(record),
       record.repeats && element('p', {}, record.repeats.text)))));

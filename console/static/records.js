@@ -40,8 +40,10 @@ export function keyLink({tenant, scope, key}) { return `#key?${new URLSearchPara
 // unfinishedLink is the address of the list of unfinished operations.
 export const unfinishedLink = '#unknown?unfinished=true';
 
-// digestLink returns the address of the page that finds a key by the digest in a log line.
-export function digestLink({tenant, key_digest}) { return `#key?${new URLSearchParams({tenant, digest: key_digest})}`; }
+// digestLink returns the address of the page that finds a key by the digest in a log line. Without a service, it looks in all.
+export function digestLink({tenant, key_digest}, service) {
+  return `#key?${new URLSearchParams({tenant, digest: key_digest, ...service && {service}})}`;
+}
 
 // requestLine returns the method and path of a record's request, or its route.
 export function requestLine({request, route}) { return request?.replace(/ https?:\/\/[^/]*/, ' ') || route; }

@@ -3,6 +3,7 @@
 import {get} from './api.js';
 import {element, number, plural, time} from './dom.js';
 import {digestLink} from './records.js';
+import {ownerOf, serviceOf} from './services.js';
 import {mayChooseTenant} from './session.js';
 
 export const unconfirmedAdvice = 'The handler was interrupted, so the rest of it may not have run. Check the order in your service, and complete or refund it there. ' +
@@ -69,7 +70,7 @@ function observedCard(observed, observing) {
 
 /** @param {UnconfirmedOrders} orders */
 function unconfirmedCard({count, latest}) {
-  const links = (latest ?? []).map(order => element('a', {href: digestLink(order)}, order.key_digest));
+  const links = (latest ?? []).map(order => element('a', {href: digestLink(order, ownerOf(order) && serviceOf(order.tenant))}, order.key_digest));
   if (latest && mayChooseTenant()) showOrderNames(latest, links).catch(() => {}); // The digests remain.
   return element('section', {class: 'card unconfirmed'},
     element('h2', {}, 'Unconfirmed orders'),

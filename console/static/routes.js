@@ -2,6 +2,7 @@
 
 import {followsOrder} from './guards.js';
 import {live} from './live.js';
+import {localName, serviceOf} from './services.js';
 
 /**
  * @typedef {{digest: string, service: string, match: string, status: string, lookup: boolean}} Route
@@ -13,17 +14,17 @@ import {live} from './live.js';
  * @param {RoutedRecord} record
  * @returns {Route[]}
  */
-function routesOf({service, route, route_digest}) {
-  const routes = live.cluster?.routes?.routes ?? [];
-  if (route_digest) return routes.filter(({digest}) => digest === route_digest);
+function routesOf({tenant, service, route, route_digest}) {
+  const routes = (live.cluster?.routes?.routes ?? []).filter(({digest}) => serviceOf(digest) === serviceOf(tenant));
+  if (route_digest) return routes.filter(({digest}) => localName(digest) === localName(route_digest));
   return service ? routes.filter(({match}) => match === route) : [];
 }
 
 /**
- * serviceName returns the name of the service that ran an operation, or "" if it has none, or if several services are possible.
+ * gatewayName returns the service name of the gateway that ran an operation, or "" if it has none, or if several are possible.
  * @param {RoutedRecord} record
  */
-export function serviceName(record) {
+export function gatewayName(record) {
   const [name = '', ...others] = new Set(routesOf(record).map(({service}) => service));
   return others.length > 0 || name === '(nodes)' ? '' : name;
 }
