@@ -1,16 +1,19 @@
 // The card with the groups of keys that wait for an operator. The node forms them from all keys.
 
 import {element, plural, time} from './dom.js';
+import {serviceFlag, serviceLabel} from './services.js';
 
-/** @typedef {{id: string, route: string, reason: string, count: number, first: string, last: string}} Group */
+/** @typedef {{id: string, route: string, reason: string, count: number, first: string, last: string, private_service?: string}} Group */
 
 /**
  * showGroups fills a container with the card. It keeps the card while nothing changes, so that a command can be copied.
  * @param {HTMLElement} container
- * @param {Group[]} groups
+ * @param {Group[]} all
+ * @param {string} [service] limits the card to its groups
  */
-export function showGroups(container, groups = []) {
-  const state = JSON.stringify(groups);
+export function showGroups(container, all = [], service) {
+  const groups = all.filter(group => !service || labelOf(group) === serviceLabel(service));
+  const state = JSON.stringify([groups, serviceLabel()]);
   if (container.dataset.state === state) return;
   container.dataset.state = state;
   container.replaceChildren(groups.length === 0 ? '' : element('section', {class: 'card groups'},
@@ -20,10 +23,17 @@ export function showGroups(container, groups = []) {
     element('ul', {}, groups.map(item))));
 }
 
+/**
+ * labelOf returns the serviceLabel of a group. The sum of the groups that are not listed has none.
+ * @param {Group} group
+ */
+function labelOf({id, private_service}) { return id && serviceLabel(private_service); }
+
 /** @param {Group} group */
-function item({id, route, reason, count, first, last}) {
+function item(group) {
+  const {id, route, reason, count, first, last} = group, service = labelOf(group);
   return element('li', {},
-    element('strong', {}, plural(count, 'key'), route && ` · ${route}`), ' · ', time(first), ' to ', time(last),
+    element('strong', {}, plural(count, 'key'), service && ` · ${service}`, route && ` · ${route}`), ' · ', time(first), ' to ', time(last),
     element('p', {}, reason),
-    id && element('code', {}, `onced keys list --all-tenants --group ${id}`));
+    id && element('code', {}, `onced keys list${serviceFlag(service)} --all-tenants --group ${id}`));
 }

@@ -4,16 +4,18 @@ import {element, plural, since, time} from './dom.js';
 import {keyPath, post} from './api.js';
 import {settlingEffect} from './guards.js';
 import {isMarker, isStep, keyName, summary} from './records.js';
+import {inService, ownerOf} from './services.js';
 import {resultProblem} from './steps.js';
 
 const parallel = 8;
 const shown = 5; // operations in the question
 
 // settle asks what happened to the operations of the records. done is called after some of them are settled. An
-// unfinished operation must be the only record, and can only be completed.
+// unfinished operation must be the only record, and can only be completed. All records must belong to one service.
 export function settle(records, done) {
   const one = records.length === 1, steps = records.filter(isStep), [{unfinished, operation}] = records;
   const it = steps.length === records.length ? 'step' : 'operation', these = one ? `this ${it}` : `these ${records.length} ${it}s`;
+  const where = inService(ownerOf(records[0]));
   const response = fieldset(one ? 'Retries receive this response' : 'Retries of all these requests receive this response', records.some(record => !isMarker(record) && !isStep(record)),
     field('Status', element('input', {name: 'status', type: 'number', min: 200, max: 599, required: true, placeholder: '201'})),
     field('Body', element('textarea', {name: 'body', rows: 3, spellcheck: 'false', placeholder: '{"id": "ch_123"}'})));
@@ -64,7 +66,7 @@ export function settle(records, done) {
     cancel.textContent = 'Close';
   }
   const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
-    element('h2', {id: 'question'}, unfinished ? 'Did you finish this operation by hand?' : `Did ${these} happen?`),
+    element('h2', {id: 'question'}, unfinished ? `Did you finish this operation${where} by hand?` : `Did ${these}${where} happen?`),
     element('ul', {}, records.slice(0, shown).map(record =>
       element('li', {}, element('code', {}, keyName(record)), ' ', element('small', {}, summary(record)),
         isStep(record) && element('small', {class: 'line'}, 'Key for the provider: ', element('code', {}, record.key)))),

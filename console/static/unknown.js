@@ -3,25 +3,25 @@
 import {element, plural, since, time} from './dom.js';
 import {get} from './api.js';
 import {showGroups} from './groups.js';
-import {loadHistory} from './history.js';
+import {listDecisions, loadHistory} from './history.js';
 import {live} from './live.js';
 import {progressText} from './named.js';
 import {stoppedCount, unfinishedCount, unknownCount} from './overview.js';
-import {decisionTitle, isInternal, isMarker, isStep, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
+import {decisionTitle, isInternal, isMarker, isStep, keyLink, keyName, requestLine} from './records.js';
 import {hasLookup} from './routes.js';
+import {inService, ownerOf, serviceLabel, serviceOf, services} from './services.js';
 import {maySettle, mayChooseTenant, mayReadDecisions} from './session.js';
 import {settle} from './settle.js';
 
 const pageSize = 200;
 const maxDecisions = 50;
 
-// unknownPage returns the page. With the parameter unfinished, it lists only unfinished operations.
+// unknownPage returns the page. With the parameter unfinished, it lists only unfinished operations. With service, only its keys.
 export async function unknownPage(parameters, signal) {
-  const onlyUnfinished = parameters.unfinished === 'true';
+  const onlyUnfinished = parameters.unfinished === 'true', {service} = parameters;
   const title = element('h1');
-  const tabs = element('p', {class: 'tabs'},
-    element('a', {href: '#unknown', 'aria-current': !onlyUnfinished && 'true'}, 'All'),
-    element('a', {href: unfinishedLink, 'aria-current': onlyUnfinished && 'true'}, 'Only unfinished'));
+  const tabs = element('p', {class: 'tabs'}, tab('All', !onlyUnfinished, false, service), tab('Only unfinished', onlyUnfinished, true, service));
+  const choice = element('div');
   const aboutUnknown = element('p', {class: 'hint'}, 'An operation with an unknown outcome may or may not have happened, so it does not run again. ',
     'Find out what happened, for example from your payment provider, and settle the key.',
     !maySettle() && ' This requires a token with the role operator.');
@@ -38,7 +38,8 @@ export async function unknownPage(parameters, signal) {
   async function loadMore() {
     const unread = [], current = lists;
     for (const [path, cursor] of current) {
-      const page = await get(path, {...onlyUnfinished ? {unfinished: true} : {state: 'unknown'}, all_tenants: mayChooseTenant() || undefined, limit: pageSize, cursor});
+      const query = {...onlyUnfinished ? {unfinished: true} : {state: 'unknown'}, all_tenants: mayChooseTenant() || undefined, limit: pageSize, cursor};
+      const page = await get(path, query, undefined, service);
       if (lists !== current) return; // The list was loaded again in the meantime.
       list.add(page.records.filter(record => !isInternal(record)));
       if (page.next_cursor) unread.push([path, page.next_cursor]);
@@ -48,6 +49,7 @@ export async function unknownPage(parameters, signal) {
     const unfinished = list.unfinished(), unknown = list.count() - unfinished;
     const parts = [unknown > 0 && plural(unknown, 'unknown outcome'), unfinished > 0 && plural(unfinished, 'unfinished operation')].filter(Boolean);
     title.textContent = parts.length > 0 ? (lists.length ? 'More than ' : '') + parts.join(' and ') : `No ${onlyUnfinished ? 'unfinished operations' : 'unknown outcomes'}`;
+    if (service) title.append(inService(serviceLabel(service)));
     tabs.hidden = aboutUnfinished.hidden = !onlyUnfinished && unfinished === 0 && !(live.cluster && mayChooseTenant() && unfinishedCount(live.cluster) > 0);
     aboutUnknown.hidden = unknown === 0 && !aboutUnfinished.hidden;
   }
@@ -57,17 +59,32 @@ export async function unknownPage(parameters, signal) {
     list.clear();
     lists = onlyUnfinished ? [['keys']] : [['keys'], ['redis/markers']];
     do await loadMore(); while (lists.length > 0 && list.count() < shown);
-    if (mayReadDecisions()) decisions.replaceChildren(...decisionList(await loadDecisions()));
+    if (mayReadDecisions()) decisions.replaceChildren(...decisionList(await loadDecisions(service)));
   }
   function reload() { load().catch(() => total = undefined); } // The next event tries again.
+  function showServices() {
+    const state = `${services()} ${serviceLabel()}`;
+    if (services().length === 0 || choice.dataset.state === state) return; // The links keep the focus.
+    choice.dataset.state = state;
+    choice.replaceChildren(element('p', {class: 'tabs services'}, tab('All services', !service, onlyUnfinished),
+      services().map(name => tab(serviceLabel(name), name === service, onlyUnfinished, name))));
+  }
   await load();
-  showGroups(groups, live.cluster?.unknown_groups);
+  showServices();
+  showGroups(groups, live.cluster?.unknown_groups, service);
   live.addEventListener('cluster', () => {
-    showGroups(groups, live.cluster.unknown_groups);
+    showServices();
+    showGroups(groups, live.cluster.unknown_groups, service);
     list.updateAges();
     if (counts() !== total && !list.isUsed()) reload();
   }, {signal});
-  return element('div', {}, title, aboutUnknown, aboutUnfinished, tabs, groups, list.element, more, decisions);
+  return element('div', {}, title, aboutUnknown, aboutUnfinished, choice, tabs, groups, list.element, more, decisions);
+}
+
+// tab returns a link to the page with other parameters.
+function tab(text, isCurrent, unfinished, service) {
+  const query = new URLSearchParams({...unfinished && {unfinished}, ...service && {service}});
+  return element('a', {href: query.size ? `#unknown?${query}` : '#unknown', 'aria-current': isCurrent && 'true'}, text);
 }
 
 // recordList returns a table of records with a button that settles the selected ones. It is hidden if there are no
@@ -97,8 +114,10 @@ function recordList(settled) {
   function update() {
     container.hidden = rows.children.length === 0;
     button.hidden = all.hidden = rows.querySelector('input') === null;
-    button.disabled = selected.size === 0;
-    button.textContent = selected.size ? `Settle ${plural(selected.size, 'key')}…` : 'Select keys to settle them';
+    const owners = new Set([...selected.values()].map(({tenant}) => serviceOf(tenant)));
+    button.disabled = owners.size !== 1;
+    if (owners.size > 1) button.textContent = 'Select keys of only one service';
+    else button.textContent = selected.size ? `Settle ${plural(selected.size, 'key')}…` : 'Select keys to settle them';
   }
   function row(record) {
     const {key, tenant, attempt, attempts, step, unfinished, operation, unknown_reason} = record, name = keyName(record), at = unknownSince(record);
@@ -145,8 +164,8 @@ function unknownSince({reported_unknown_at, lease_expires_at}) { return reported
 const stepNames = new Map(); // the operation and name of steps, by their link; these never change
 
 // loadDecisions returns the recent decisions. Those about a step have its name and operation, as long as it is kept.
-async function loadDecisions() {
-  const {decisions} = await get('decisions', {all_tenants: mayChooseTenant() || undefined, limit: maxDecisions});
+async function loadDecisions(service) {
+  const decisions = await listDecisions({limit: maxDecisions}, service);
   await Promise.all(decisions.filter(isStep).map(async decision => {
     const link = keyLink(decision);
     if (!stepNames.has(link)) await loadHistory(decision).then(({step}) => stepNames.set(link, step), () => {}); // It then shows the key.
@@ -160,5 +179,6 @@ function decisionList(decisions) {
   return [element('section', {class: 'card'}, element('h2', {}, 'Recent decisions'), element('ol', {class: 'timeline'}, decisions.map(decision =>
     element('li', {class: 'person'}, time(decision.at), element('div', {},
       element('strong', {}, isMarker(decision) ? decision.key : element('a', {href: keyLink(decision)}, keyName(decision))),
+      ownerOf(decision) && element('small', {}, ` · ${decision.tenant}`),
       element('p', {}, `${decisionTitle(decision)}: ${decision.reason}`))))))];
 }
