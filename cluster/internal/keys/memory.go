@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -143,7 +144,8 @@ func (k *Calls) AllowRemembered(ctx context.Context, q admin.MemoryQuery, who, r
 	if len(blocking) == 0 {
 		return operations, nil
 	}
-	result, err := k.submit(ctx, fsm.AllowMemosCommand(blocking, q.Tenant, who, reason), propose.CallerOwner)
+	tenant := cmp.Or(q.Tenant, onced.FullTenant(q.OfService, admin.MemoTenant)) // for the decision
+	result, err := k.submit(ctx, fsm.AllowMemosCommand(blocking, tenant, who, reason), propose.CallerOwner)
 	if err == nil {
 		_, err = fsm.RecordResult(onced.ID{}, result)
 	}
