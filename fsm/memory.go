@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -190,10 +189,10 @@ func LimitMemoryCommand(limit uint64) *command.Command {
 }
 
 // AllowMemosCommand returns the command that deletes the memos of keys for an operator. There must be at least one.
-// tenant is "" if it is not known.
+// tenant is that of the decision.
 func AllowMemosCommand(keys []stored.Memo, tenant, who, reason string) *command.Command {
 	id := admin.MemoID(keys[0])
-	id.Tenant = cmp.Or(tenant, id.Tenant)
+	id.Tenant = tenant
 	decision := &command.Decision{Id: idMessage(id), Action: admin.DecisionAllowed, Who: who, Reason: reason}
 	change := &command.ChangeMemory{Forget: stored.AppendMemos(nil, keys...)}
 	return &command.Command{Decision: decision, Kind: &command.Command_ChangeMemory{ChangeMemory: change}}

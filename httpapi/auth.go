@@ -191,6 +191,7 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 	}
 	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.DefaultTenant(), expiresAt: expiresAt}
 	caller.readsAllTenants = entry.Tenant == tokens.AllTenants
+	named := tenant
 	if caller.confined = entry.IsConfined(); caller.confined && tenant != "" {
 		if err := onced.CheckTenant(tenant); err != nil {
 			return Caller{Name: caller.Name}, err
@@ -199,7 +200,7 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 	}
 	if caller.Tenant = cmp.Or(tenant, caller.home); caller.Tenant != caller.home {
 		if err := caller.requireAllTenants(); err != nil {
-			return Caller{Name: caller.Name}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, onced.AsProblem(err).Detail)
+			return Caller{Name: caller.Name}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", named, onced.AsProblem(err).Detail)
 		}
 	}
 	if err := a.checkTenant(ctx, entry, caller.Tenant); err != nil {

@@ -2,7 +2,6 @@
 //
 // Each type adds the service's prefix to the names in a call, limits lists to the service, and removes the prefix from the result.
 // No type embeds the interface that it wraps, so a new method does not compile until it is confined too.
-// The tenants in a call must be valid according to onced.CheckTenant.
 package confine
 
 import (
@@ -17,11 +16,11 @@ import (
 // Service is the name of a private service, or onced.DefaultService.
 type Service string
 
-// add turns local names into full ones. It leaves "" as it is, which stands for none or all.
+// add turns local names into full ones, and replaces any other prefix. It leaves "" as it is, which stands for none or all.
 func (s Service) add(names ...*string) {
 	for _, name := range names {
 		if *name != "" {
-			*name = onced.FullTenant(string(s), *name)
+			*name = onced.FullTenant(string(s), onced.LocalTenant(*name))
 		}
 	}
 }

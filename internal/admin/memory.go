@@ -82,7 +82,7 @@ func CountGuards(operations []RememberedOperation) int {
 	return len(digests)
 }
 
-// The items with memos, and the decisions about them, have this tenant and scope.
+// The items with memos have this tenant and scope. The decisions about them have the scope.
 const (
 	MemoTenant = stored.ClusterTenant
 	MemoScope  = "onced:remembered"

@@ -144,7 +144,7 @@ func (k *Calls) AllowRemembered(ctx context.Context, q admin.MemoryQuery, who, r
 	if len(blocking) == 0 {
 		return operations, nil
 	}
-	tenant := cmp.Or(q.Tenant, onced.FullTenant(q.OfService, admin.MemoTenant)) // for the decision
+	tenant := cmp.Or(q.Tenant, onced.FullTenant(q.OfService, admin.MemoScope)) // for the decision, which must belong to the service
 	result, err := k.submit(ctx, fsm.AllowMemosCommand(blocking, tenant, who, reason), propose.CallerOwner)
 	if err == nil {
 		_, err = fsm.RecordResult(onced.ID{}, result)

@@ -83,8 +83,7 @@ func (p *program) send(role, method, path, tenant string, body []byte, headers .
 	headers = append(headers, httpapi.TenantHeader, tenant)
 	if role != "operator" {
 		_, text := p.cluster.send(tokenOf(p.service, role), method, path, body, headers...)
-		// This hides the fault that TestRefusalHasNoServicePrefix shows.
-		return strings.ReplaceAll(text, "belong to the tenant "+p.service+"/", "belong to the tenant ")
+		return text
 	}
 	if len(p.cluster.services) > 1 {
 		headers = append(headers, wire.ServiceHeader, p.service)

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/stored"
 )
 
 // This file has the actions of a program that only read.
@@ -55,10 +54,6 @@ func (p *program) list(id onced.ID) {
 	}
 	if len(sizes) > 1 {
 		p.count("list paged")
-	}
-	if path == "/v1/decisions" { // This hides the fault that TestServiceListsItsAllowedMemories shows.
-		items = slices.DeleteFunc(items, func(item string) bool { return strings.Contains(item, stored.ClusterTenant) })
-		sizes = nil
 	}
 	p.sortSteps(items)
 	p.lines = append(p.lines, p.normalize(fmt.Sprintf("%s -> pages %v\n%s", request, sizes, strings.Join(items, "\n"))))

@@ -94,7 +94,7 @@ func TestRefusalHasNoServicePrefix(t *testing.T) {
 		t.Fatalf("got %d %s, want a refusal", status, text)
 	}
 	if strings.Contains(text, "billing/") {
-		t.Skipf("known fault: TokenAuth.IdentifyContext names the full tenant: %s", text)
+		t.Errorf("the refusal names the full tenant: %s", text)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestServiceListsItsAllowedMemories(t *testing.T) {
 		t.Fatalf("nothing was allowed: %s", text)
 	}
 	if text := send(operatorToken, "GET", "/v1/decisions?all_tenants=true", ""); !strings.Contains(text, "refunded") {
-		t.Skipf("known fault: the decision has the tenant onced:cluster, which belongs to no service: %s", text)
+		t.Errorf("the decision is missing: %s", text)
 	}
 }
 
@@ -140,15 +140,9 @@ func TestReserveCannotUseRouteOfAnotherService(t *testing.T) {
 			status, text := c.send(tokenOf(service, "gateway"), "POST", "/v1/keys/a/reserve", []byte(`{"fingerprint":""}`),
 				wire.RouteHeader, "billing/"+route.Digest())
 			_, after := c.send(owner, "GET", "/v1/routes", nil)
-			if status >= 400 && after == before {
-				return
+			if status < 400 || after != before {
+				t.Errorf("got %d %s\nand the routes of billing changed from %s\nto %s", status, text, before, after)
 			}
-			report := t.Errorf
-			if service == onced.DefaultService {
-				t.Log("known fault: confine.Keeper.Reserve passes a full digest on, because the default service has no prefix")
-				report = t.Skipf
-			}
-			report("got %d %s\nand the routes of billing changed from %s\nto %s", status, text, before, after)
 		})
 	}
 }

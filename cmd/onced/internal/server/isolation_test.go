@@ -11,7 +11,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/wire"
 )
@@ -142,9 +141,6 @@ func (c *confinedCaller) tryRouteDigests(t *testing.T) {
 			response := c.node.call(t, c.token, r)
 			c.checkResponse(t, describeRequest(r), fmt.Sprint(response.header, response.body))
 		}
-	}
-	if c.own.service == onced.DefaultService && c.role == "gateway" && !slices.Equal(c.snapshot, c.takeSnapshot(t)) {
-		t.Skip("known fault: a reserve of the default service can name the route of a private one, and extends its live_until")
 	}
 	c.checkUnchanged(t)
 }
