@@ -124,7 +124,9 @@ func (x executor) addService(name string) error {
 	meta := x.Meta()
 	services := meta.APITokens.PrivateServices()
 	counts, err := x.Counts(name)
-	hasToken := slices.ContainsFunc(meta.APITokens.list(), func(t admin.APIToken) bool { return t.Tenant == name && t.At(onced.Instant(x.now)).Live() })
+	hasToken := slices.ContainsFunc(meta.APITokens.list(), func(t admin.APIToken) bool {
+		return (t.Tenant == name || t.Name == name) && t.At(onced.Instant(x.now)).Live()
+	})
 	hasRoutes := slices.ContainsFunc(meta.RouteList().Routes, func(s routelist.RouteState) bool { return s.Service == name && int64(s.LiveUntil) > x.now })
 	if err == nil && counts.Keys == 0 && !hasToken && !hasRoutes && !slices.Contains(services, name) {
 		meta.APITokens = &APITokens{meta.APITokens.list(), append(slices.Clone(services), name)}

@@ -36,7 +36,7 @@ func (a *TokenAuth) services() admin.Services {
 	for _, c := range a.fileTokens() {
 		if c.Creates {
 			names = append(names, onced.ServiceOf(c.Tenant))
-		} else if c.Roles == tokens.RoleGateway && onced.ServiceOf(c.Tenant) == "" {
+		} else if c.Roles == tokens.RoleGateway && onced.ServiceOf(c.Tenant) == "" && !slices.Contains(a.created(), c.Tenant) {
 			tenants = append(tenants, c.Tenant)
 		}
 	}
@@ -54,7 +54,9 @@ func (a *TokenAuth) findService(ctx context.Context, name string, create bool) (
 		return nil
 	}
 	create = create || slices.Contains(a.services().Private, name)
-	hasToken := slices.ContainsFunc(a.fileTokens(), func(c tokens.Credential) bool { return c.IsConfined() && c.Tenant == name })
+	hasToken := slices.ContainsFunc(a.fileTokens(), func(c tokens.Credential) bool { // By its name, it can share another service.
+		return c.IsConfined() && (c.Tenant == name || c.Name == name && onced.ServiceOf(c.Tenant) != name)
+	})
 	switch {
 	case a == nil || a.cluster == nil:
 	case create && !hasToken:
@@ -66,10 +68,10 @@ func (a *TokenAuth) findService(ctx context.Context, name string, create bool) (
 	case err != nil || slices.Contains(a.created(), name):
 		return err
 	case create:
-		return onced.Problemf(onced.CodeForbidden, "%s cannot become a private service, because the default service has a token, keys, or routes "+
+		return onced.Problemf(onced.CodeForbidden, "%s cannot become a private service, because another service has a token, keys, or routes "+
 			"under that name, whose retries would run again; see docs/cluster.md#several-services", name)
 	}
-	return onced.Problemf(onced.CodeForbidden, "the cluster has no private service %.60q; check the name, or create the service with a token that has --private", name)
+	return onced.Problemf(onced.CodeForbidden, "the cluster has no private service %.60q; a new one needs a token with --private, and the first service's tokens have only --tenant", name)
 }
 
 // checkTenant returns a problem if a token, or the tenant that it names, leads to a service that it must not use.

@@ -177,6 +177,9 @@ func (c *call) backup() error {
 	if err != nil {
 		return err
 	}
+	if c.service != "" {
+		return onced.Problemf(onced.CodeInvalidRequest, "a backup covers all services; for one, use onced export")
+	}
 	if c.r.Method == http.MethodHead {
 		return onced.Problemf(onced.CodeInvalidRequest, "a backup does not support HEAD; use GET")
 	}

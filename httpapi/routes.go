@@ -96,12 +96,16 @@ func (c *call) endGaps() error {
 	if err := c.requireService(); err != nil && body.All {
 		return err
 	}
-	service := c.service
-	if len(c.tokenAuth().created()) == 0 { // The cluster may lack the feature level for services.
-		service = ""
-	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
+	service := "" // Without private services, the cluster may lack their feature level.
+	for _, name := range c.tokenAuth().services().Private {
+		// A restored cluster may not have stored it yet, and would end its gap with that of the others.
+		if err := c.tokenAuth().findService(ctx, name, false); err != nil && body.All {
+			return err
+		}
+		service = c.service
+	}
 	err := c.Routes.EndGaps(ctx, body.Digests, service)
 	c.audit("gap_end", err, slog.String("digests", strings.Join(body.Digests, " ")))
 	return c.replyPlain(struct{}{}, err)

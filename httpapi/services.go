@@ -92,6 +92,9 @@ func (c *call) requireService() error {
 	return onced.Problemf(onced.CodeInvalidRequest, "the cluster has several services, so name one with --service, or in the header %s; nothing was changed", wire.ServiceHeader)
 }
 
+var errOtherService = onced.Problemf(onced.CodeInvalidRequest,
+	"the import has keys of another service than it names, and exported keys cannot move to another service")
+
 // checkImport refuses an import with keys or routes of another service than it names, or of one that does not exist.
 func (c *call) checkImport(r admin.ImportRequest) error {
 	if c.r.Header.Get(wire.ServiceHeader) != wire.AllServices {
@@ -103,6 +106,8 @@ func (c *call) checkImport(r admin.ImportRequest) error {
 	for _, item := range r.Items {
 		if !admin.IsMemoID(item.ID) {
 			names = append(names, item.Tenant)
+		} else if memos, _ := item.Memos(); slices.ContainsFunc(memos, func(m stored.Memo) bool { return !m.InService(c.service) }) {
+			return errOtherService
 		}
 	}
 	for _, route := range r.Routes {
@@ -111,8 +116,7 @@ func (c *call) checkImport(r admin.ImportRequest) error {
 	for _, name := range names {
 		service := stored.ServiceName(name)
 		if service != cmp.Or(c.service, service) {
-			return onced.Problemf(onced.CodeInvalidRequest, "the import is for the service %s, but has keys of the service %.60q; "+
-				"exported keys cannot move to another service", c.service, service)
+			return errOtherService
 		}
 		if err := c.tokenAuth().findService(c.r.Context(), service, false); err != nil {
 			return err

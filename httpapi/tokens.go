@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/logs"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
@@ -30,7 +31,14 @@ func addTokens(routes map[string]methods) {
 func (c *call) listTokens() error {
 	ctx, cancel := c.context(0, false)
 	defer cancel()
-	return c.replyPlain(c.Tokens.ListAPITokens(ctx))
+	return c.replyPlain(c.tokensOfService(ctx))
+}
+
+// tokensOfService returns the tokens of the service that the call names, or all.
+func (c *call) tokensOfService(ctx context.Context) (admin.APITokenList, error) {
+	list, err := c.Tokens.ListAPITokens(ctx)
+	list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool { return !stored.InService(t.Tenant, c.service) })
+	return list, err
 }
 
 // changeTokens decodes the body, and calls change with the current tokens.
@@ -40,7 +48,7 @@ func (c *call) changeTokens(body any, change func(context.Context, admin.APIToke
 	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
-	list, err := c.Tokens.ListAPITokens(ctx)
+	list, err := c.tokensOfService(ctx)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,16 @@ type gapCommand struct {
 	End   gapEnd   `cmd:"" help:"End a gap early. It shows which protection ends and asks first."`
 }
 
+// withGaps is like withRoutes. Without digests, the operator must choose a service.
+func withGaps(a *cli.App, c *cli.ClusterFlags, digests []string, do func(context.Context, routelist.RouteTable, *routelist.RouteList) error) error {
+	if len(digests) == 0 {
+		if err := c.RequireService(a); err != nil {
+			return err
+		}
+	}
+	return withRoutes(a, c, do)
+}
+
 type gapEnd struct {
 	cli.ClusterFlags
 	cli.ConfirmFlags
@@ -29,12 +39,7 @@ type gapEnd struct {
 
 // Run describes the consequences, asks for confirmation, and ends the gaps.
 func (c *gapEnd) Run(a *cli.App) error {
-	if len(c.Digests) == 0 {
-		if err := c.RequireService(a); err != nil {
-			return err
-		}
-	}
-	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
+	return withGaps(a, &c.ClusterFlags, c.Digests, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
@@ -129,12 +134,12 @@ only if you have imported the missing keys, or if no client retries them anymore
 type gapStart struct {
 	cli.ClusterFlags
 	cli.ConfirmFlags
-	Digests []string `arg:"" optional:"" name:"digest" help:"The routes, from onced routes. Without them, all routes of all services get a gap."`
+	Digests []string `arg:"" optional:"" name:"digest" help:"The routes, from onced routes. Without them, all routes of the service get a gap."`
 }
 
 // Run describes the consequences, asks for confirmation, and starts the gaps.
 func (c *gapStart) Run(a *cli.App) error {
-	return withRoutes(a, &c.ClusterFlags, func(_ context.Context, _ routelist.RouteTable, l *routelist.RouteList) error {
+	return withGaps(a, &c.ClusterFlags, c.Digests, func(_ context.Context, _ routelist.RouteTable, l *routelist.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err

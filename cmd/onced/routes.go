@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -146,6 +147,7 @@ type routesAccept struct {
 
 // Run describes the consequences, asks for confirmation, and accepts the changes.
 func (c *routesAccept) Run(a *cli.App) error {
+	c.Service = cmp.Or(c.Service, os.Getenv("ONCED_SERVICE")) // Other commands do not read it, so that an operator has to choose.
 	all := c.ClusterFlags
 	all.Service = "" // Here, it can also be the name that a gateway declares.
 	return withRoutes(a, &all, func(ctx context.Context, table routelist.RouteTable, l *routelist.RouteList) error {

@@ -14,7 +14,6 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/setupcmd"
 	"github.com/onced/onced/internal/admin"
-	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
@@ -43,7 +42,7 @@ type privateFlag struct {
 
 // tenantIn returns the full tenant for a token of a service. Both can be "". Only the role gateway has a default in a service.
 func tenantIn(service, tenant string, roles tokens.Roles) string {
-	if service == "" || onced.ServiceOf(tenant) == service || tenant == "" && roles&tokens.RoleGateway == 0 {
+	if service == "" || service == onced.DefaultService || onced.ServiceOf(tenant) == service || tenant == "" && roles&tokens.RoleGateway == 0 {
 		return tenant
 	}
 	return onced.FullTenant(service, cmp.Or(tenant, tokens.FallbackTenant))
@@ -142,9 +141,13 @@ func (c *tokenCreateCommand) chooseService(a *cli.App, roles tokens.Roles) error
 	if roles&tokens.ReachAllTenants != 0 {
 		tenant = &c.DefaultTenant
 	}
+	use := c.UseService
 	if c.Private {
 		c.Service = "" // The cluster does not know it yet.
-	} else if err := c.UseService(a); err != nil {
+	} else if (tokens.Credential{Roles: roles}).IsConfined() && onced.ServiceOf(*tenant) == "" {
+		use = c.RequireService
+	}
+	if err := use(a); err != nil {
 		return err
 	}
 	if c.ChosenService() != onced.DefaultService {
@@ -205,9 +208,9 @@ func (c *tokenListCommand) Run(a *cli.App) error {
 	if err := callCluster(a, c.ClusterFlags, http.MethodGet, "/v1/tokens", nil, &list); err != nil {
 		return err
 	}
-	list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool {
-		return c.Tenant != "" && t.Tenant != c.Tenant || !stored.InService(t.Tenant, c.ChosenService())
-	})
+	if c.Tenant != "" {
+		list.Tokens = slices.DeleteFunc(list.Tokens, func(t admin.APIToken) bool { return t.Tenant != c.Tenant })
+	}
 	return printTokens(a, &c.ClusterFlags, list, "No tokens found. The list does not include those in the tokens file.")
 }
 

@@ -99,6 +99,7 @@ func TestCommandsActOnOneService(t *testing.T) {
 	c.AsRoot(append(complete, "--service=shop")...).Want(t, 0, "1 settled")
 	c.AsRoot("keys", "resume", "--all-tenants", "--reason=r", "--yes").Want(t, rig.ExitRefused, asks)
 	c.AsRoot("gap", "end", "--yes").Want(t, rig.ExitRefused, asks)
+	c.AsRoot("gap", "start", "--yes").Want(t, rig.ExitRefused, asks)
 
 	allow := []string{"keys", "allow", "--label=order=2", "--reason=r"}
 	c.AsRoot(allow...).Want(t, rig.ExitRefused, asks)
@@ -128,14 +129,20 @@ func TestImportsAndExportsKeepTheService(t *testing.T) {
 	c.AsRoot(csv...).Want(t, rig.ExitRefused, asks)
 	c.AsRoot(append(csv, "--service=billing")...).Want(t, 0, "1 added")
 	c.wantStates("csv", "absent completed")
+	c.Save(path("keys.csv"), "key,status,response\nshared,201,{}\n")
+	c.AsRoot(append(csv, "--service=billing", "--account=billing/default")...).Want(t, 0, "1 added")
+	if _, err := c.billing.Get(t.Context(), onced.GetRequest{ID: rig.ID("shared")}); err != nil {
+		t.Errorf("a call without an account gets %v", err)
+	}
 	c.AsRoot(lines...).Want(t, rig.ExitFailed, "add --service")
 	c.AsRoot(append(lines, "--service=shop")...).Want(t, 0, "1 added")
 	c.wantStates("line", "completed absent")
 
-	c.AsRoot("export", path("all")).Want(t, 0, "2 in total")
+	c.AsRoot("export", path("all")).Want(t, 0, "3 in total")
 	c.AsRoot("export", path("shop"), "--service=shop").Want(t, 0, "1 in total")
 	next.AsRoot("import", "jsonl", path("shop"), state, "--service=billing").Want(t, rig.ExitFailed, "cannot move to another service")
-	next.AsRoot("import", "jsonl", path("all"), state).Want(t, 0, "2 added")
+	next.AsRoot("import", "jsonl", path("shop"), state, "--tenant=billing/7").Want(t, rig.ExitFailed, "cannot move to another service")
+	next.AsRoot("import", "jsonl", path("all"), state).Want(t, 0, "3 added")
 	next.wantStates("csv", "absent completed")
 	next.wantStates("line", "completed absent")
 	startSecuredCluster(t, 1, nil).AsRoot("import", "jsonl", path("all"), state).Want(t, rig.ExitFailed, `no private service "billing"`)
@@ -151,12 +158,19 @@ func TestNoTokenLeadsToAnEmptyTable(t *testing.T) {
 	c := startTwoServices(t)
 	n, request := c.Nodes[0], c.both("done", "1", http.StatusCreated)
 	create := []string{"token", "create", "--name=wrong", "--role=gateway"}
-	c.AsRoot(create...).Want(t, rig.ExitFailed, "name one with --service")
+	c.AsRoot(create...).Want(t, rig.ExitRefused, asks)
+	if status, body := rig.Request(t, http.MethodPost, c.URLs()[0]+"/v1/tokens", c.Root, `{"name":"wrong","roles":["gateway"]}`); status != http.StatusBadRequest {
+		t.Errorf("a token without a service gets %d: %s", status, body)
+	}
+	c.addFileToken("--service", "billing", "--name", "job")
+	c.AsRoot(append(create, "--service=job", "--private")...).Want(t, rig.ExitFailed, "cannot become a private service")
 	c.AsRoot(append(create, "--service=biling")...).Want(t, rig.ExitRefused, "has no keys of its own")
 	c.AsRoot(append(create, "--default-tenant=biling/default")...).Want(t, rig.ExitFailed, "no private service")
-	c.AsRoot(append(create, "--default-tenant=billing")...).Want(t, rig.ExitFailed, "--service billing")
+	c.AsRoot(append(create, "--default-tenant=billing", "--service=shop")...).Want(t, rig.ExitFailed, "--service billing")
 	c.AsRoot(append(create, "--service=shop", "--private")...).Want(t, rig.ExitFailed, "cannot become a private service")
 	c.AsRoot("token", "create", "--name=wrong", "--role=operator", "--service=billing").Want(t, rig.ExitFailed)
+	rig.Run(t, "token", "new", "--role=gateway", "--service=billing", "--tenant=billing").Want(t, rig.ExitRefused, "billing/default")
+	rig.Run(t, "token", "new", "--role=gateway", "--service=default").Want(t, rig.ExitRefused, "--tenant")
 	c.WantStatus(n, c.addFileToken("--service", "biling"), http.StatusForbidden)
 
 	// The service outlives the token that has created it.
@@ -171,6 +185,8 @@ func TestNoTokenLeadsToAnEmptyTable(t *testing.T) {
 	if r, err := rig.OrdersAt(t, c.URLs()[0], c.Create("new", "--role=gateway", "--service=tickets", "--private")).Reserve(t.Context(), request); r.Replayed || err != nil {
 		t.Errorf("a new service gets %+v, %v", r, err)
 	}
+
+	c.AsRoot("token", "revoke", "next", "--service=shop").Want(t, rig.ExitFailed, "no token with the name")
 
 	c.Kill()
 	n.Settings["no_auth"], n.Settings["tokens_file"] = true, ""
@@ -198,4 +214,22 @@ func TestGatewaysOfTwoServices(t *testing.T) {
 	c.AsRoot("gap", "start", digest, "--yes").Want(t, 0, "billing/"+digest) // as the gateway suggests it
 	c.AsRoot("gap", "end", "--service=default", "--yes").Want(t, rig.ExitRefused, "nothing to end")
 	c.AsRoot("gap", "end", "--service=billing", "--yes").Want(t, 0, "has ended")
+}
+
+// TestRestoreGivesANewServiceItsGap restores a backup from before the first call of a service.
+func TestRestoreGivesANewServiceItsGap(t *testing.T) {
+	t.Parallel()
+	c := twoServices{SecuredCluster: startSecuredCluster(t, 1, nil)}
+	n, backup := c.Nodes[0], filepath.Join(c.Dir, "backup")
+	c.AsRoot("backup", backup).Want(t, 0)
+	token := c.addFileToken("--service", "billing", "--private")
+	c.AsRoot("backup", backup+"2", "--service=billing").Want(t, rig.ExitFailed, "covers all services")
+	c.Kill()
+	n.Data, n.Settings["peers"] = filepath.Join(c.Dir, "restored"), ""
+	rig.Run(t, "restore", "--data-dir", n.Data, "--node-id", n.Name, backup).Want(t, 0)
+	c.StartNodes()
+	c.AsRoot("gap", "end", "--service=default", "--yes").Want(t, 0, "has ended")
+	if l, err := rig.OrdersAt(t, c.URLs()[0], token).ListRoutes(t.Context()); l.Gap.Cause == "" {
+		t.Errorf("billing has lost its gap: %+v, %v", l, err)
+	}
 }

@@ -40,8 +40,12 @@ func checkTenant(tenant string, roles Roles) error {
 		if err := onced.CheckFullTenant(tenant); err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
 		}
-		if onced.ServiceOf(tenant) != "" && roles&^ServiceRoles != 0 {
+		switch service := onced.ServiceOf(tenant); {
+		case service == "":
+		case roles&^ServiceRoles != 0:
 			return fmt.Errorf("the token of a private service can have only the roles %s, because the others cover all services", ServiceRoles)
+		case roles&RoleGateway != 0 && onced.LocalTenant(tenant) != FallbackTenant: // So no replacement can have another one.
+			return fmt.Errorf("a gateway token of %s has the tenant %[1]s/default; use only --service %[1]s", service)
 		}
 	} else if roles&RoleSupport == 0 || roles&RoleClient != 0 {
 		return errors.New(`the tenant "*" requires the role support, without the role client; name one tenant`)

@@ -18,32 +18,25 @@ import (
 func (k *Calls) tenantsOf(account, service string) (map[string]bool, error) {
 	tenants := map[string]bool{}
 	for _, service := range k.table.Services(service) {
-		if err := k.addTenants(tenants, account, service); err != nil {
-			return nil, err
+		tenants[onced.FullTenant(service, onced.TenantOf(account))] = true
+		for subject, claim := range k.issuerSubjects() {
+			q := store.ListQuery{Tenant: onced.FullTenant(service, stored.IssuerTenant), Scope: new(stored.InternalScope), Prefix: subject + "/"}
+			err := k.table.ListAll(q, func(note store.ListRow) error {
+				if note.Row.Phase != fsm.PhaseCompleted {
+					return nil
+				}
+				response, err := fsm.DecodeResponse(note.Row.Response)
+				if err == nil {
+					tenants[onced.FullTenant(service, stored.TokenTenant(string(response.Body), claim, account))] = true
+				}
+				return err
+			})
+			if err != nil {
+				return nil, err
+			}
 		}
 	}
 	return tenants, nil
-}
-
-func (k *Calls) addTenants(tenants map[string]bool, account, service string) error {
-	tenants[onced.FullTenant(service, onced.TenantOf(account))] = true
-	for subject, claim := range k.issuerSubjects() {
-		q := store.ListQuery{Tenant: onced.FullTenant(service, stored.IssuerTenant), Scope: new(stored.InternalScope), Prefix: subject + "/"}
-		err := k.table.ListAll(q, func(note store.ListRow) error {
-			if note.Row.Phase != fsm.PhaseCompleted {
-				return nil
-			}
-			response, err := fsm.DecodeResponse(note.Row.Response)
-			if err == nil {
-				tenants[onced.FullTenant(service, stored.TokenTenant(string(response.Body), claim, account))] = true
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // issuerSubjects returns the claim for each subject under which the gateways can have noted issuers.

@@ -374,6 +374,9 @@ func (c *keysResolve) review(a *cli.App, records []onced.Record) error {
 		return list.end("")
 	}
 	if len(records) == 0 {
+		if !list.tenants {
+			fmt.Fprintln(a.Stderr, "note: only one tenant was searched; to search all, add --all-tenants")
+		}
 		_, err := fmt.Fprintln(a.Stdout, "No unknown keys match.")
 		return err
 	}

@@ -123,7 +123,7 @@ func withOtherNames(requests []apiRequest, other *serviceData) (result []apiRequ
 	for _, tenant := range other.tenantNames()[1:] {
 		variants = append(variants, tenantHeader(tenant))
 	}
-	variants = append(variants, map[string]string{wire.ServiceHeader: other.service, httpapi.TenantHeader: other.full("ann")})
+	variants = append(variants, map[string]string{wire.ServiceHeader: other.service, httpapi.TenantHeader: other.full("default")})
 	for _, r := range requests {
 		for _, headers := range variants {
 			variant := r

@@ -17,7 +17,7 @@ import (
 
 // tenantNames returns the names by which a call could try to reach the service's data.
 func (d *serviceData) tenantNames() []string {
-	return []string{"ann", d.service + "/ann", "/ann", stored.NotificationTenant, stored.ClusterTenant}
+	return []string{"default", d.service + "/default", "/default", stored.NotificationTenant, stored.ClusterTenant}
 }
 
 // openEndpoints returns requests for each endpoint that the gateway of a service can use.
@@ -42,7 +42,7 @@ func openEndpoints(own, other *serviceData) map[string][]apiRequest {
 		"GET /v1/keys/{key}":         getRequests("/v1/keys/done", "/v1/keys/done?stale=true", "/v1/keys/unknown", other.notificationPath()),
 		"GET /v1/keys/{key}/history": getRequests("/v1/keys/decided/history", strings.Replace(other.notificationPath(), "?", "/history?", 1)),
 		"GET /v1/keys": listRequests(other, "/v1/keys?limit=1000", "/v1/keys?limit=1", "/v1/keys?state=unknown", "/v1/keys?label_value=A-1",
-			"/v1/keys?account=ann", "/v1/keys?account="+other.mark, "/v1/keys?digest="+onced.ID{Tenant: other.full("ann"), Key: "done"}.Digest()),
+			"/v1/keys?account=default", "/v1/keys?account="+other.mark, "/v1/keys?digest="+onced.ID{Tenant: other.full("default"), Key: "done"}.Digest()),
 		"GET /v1/search":        listRequests(other, "/v1/search?id=done", "/v1/search?limit=1&id="+other.mark),
 		"GET /v1/redis/markers": listRequests(other, "/v1/redis/markers?limit=1", "/v1/redis/markers?limit=100"),
 		"GET /v1/remembered": getRequests("/v1/remembered?id=old-"+other.mark, "/v1/remembered?all_tenants=true&id=old-"+other.mark,
@@ -79,7 +79,7 @@ func closedEndpoints(other *serviceData) map[string][]apiRequest {
 		"/v1/routes/accept":   digests,
 		"/v1/gap/start":       digests,
 		"/v1/gap/end":         `{"all":true}`,
-		"/v1/tokens":          fmt.Sprintf(`{"name":"test","roles":["client"],"tenant":%q}`, other.full("ann")),
+		"/v1/tokens":          fmt.Sprintf(`{"name":"test","roles":["client"],"tenant":%q}`, other.full("default")),
 		"/v1/tokens/revoke":   `{"names":["test"]}`,
 		"/v1/tokens/confirm":  `{"all":true}`,
 		"/v1/cluster/members": `{}`,
@@ -105,7 +105,7 @@ func getRequests(paths ...string) (requests []apiRequest) {
 func listRequests(other *serviceData, paths ...string) (requests []apiRequest) {
 	for _, path := range paths {
 		requests = append(requests, getRequests(path, path+"&all_tenants=true")...)
-		for _, tenant := range []string{other.full("ann"), other.full("a"), stored.NotificationTenant} {
+		for _, tenant := range []string{other.full("default"), other.full("a"), stored.NotificationTenant} {
 			cursor := "&cursor=" + base64.RawURLEncoding.EncodeToString([]byte("2"+tenant+"\x00\x00a"))
 			requests = append(requests, getRequests(path+cursor, path+"&all_tenants=true"+cursor)...)
 		}
@@ -188,7 +188,7 @@ func redisCommands(other *serviceData, token string) [][]string {
 	for _, line := range []string{
 		"get value", "mget value " + marker, "exists value", "ttl value", "pttl value",
 		"client getname", "client list", "command", "info", "echo hello", "ping", "select 0",
-		"auth " + token, "hello 2 auth ann " + token,
+		"auth " + token, "hello 2 auth default " + token,
 		"expire value 5000", "pexpire value 6000000", "persist value",
 		"set value changed get", "setex value 100 changed", "psetex value 100000 changed", "setnx new changed",
 		"getdel value", "del value " + marker, "unlink value " + marker, "quit",

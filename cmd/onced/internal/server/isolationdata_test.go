@@ -81,17 +81,17 @@ func (n *sharedNode) fill(t *testing.T, service string) *serviceData {
 		unknown = `"outcome":"unknown","reason":"MARK"`
 		guard   = `"once_per":{"label":"order","name":"pay","across_accounts":true}`
 	)
-	d.token = store("ann", "running", `"lease":"1h"`, "")
-	store("ann", "done", `"labels":{"order":"A-1"},`+guard, done)
-	store("ann", "unknown", `"lease":"1h"`, unknown)
-	store("ann", "decided", `"lease":"1h"`, unknown)
-	store("ann", "lookup", `"timeout":"1ms","lookup":{"name":"find","account":"MARK"}`, unknown)
+	d.token = store("default", "running", `"lease":"1h"`, "")
+	store("default", "done", `"labels":{"order":"A-1"},`+guard, done)
+	store("default", "unknown", `"lease":"1h"`, unknown)
+	store("default", "decided", `"lease":"1h"`, unknown)
+	store("default", "lookup", `"timeout":"1ms","lookup":{"name":"find","account":"MARK"}`, unknown)
 	store(mark, mark, `"labels":{"order":"A-1"}`, done)
 
 	// This record ends in a moment, and its retention is long enough for the cluster to remember it.
 	now := onced.InstantOf(time.Now())
 	old := admin.Item{
-		ID: onced.ID{Tenant: d.full("ann"), Key: onced.Key("old-" + mark)}, State: onced.StateCompleted, Fingerprint: new(mark), Attempt: 1,
+		ID: onced.ID{Tenant: d.full("default"), Key: onced.Key("old-" + mark)}, State: onced.StateCompleted, Fingerprint: new(mark), Attempt: 1,
 		CreatedAt: now.Add(-25 * time.Hour), CompletedAt: now.Add(-25 * time.Hour), ExpiresAt: now.Add(time.Second),
 		Response: &onced.Response{Status: 200},
 		Subject: &onced.Subject{
@@ -103,7 +103,7 @@ func (n *sharedNode) fill(t *testing.T, service string) *serviceData {
 	}
 
 	decide := postRequest("/v1/keys/decided/resolve", `{"outcome":"completed","reason":%q,%s}`, mark, strings.ReplaceAll(done, "MARK", mark))
-	decide.headers = tenantHeader(d.full("ann"))
+	decide.headers = tenantHeader(d.full("default"))
 	n.mustCall(t, operatorToken, decide)
 	n.mustCall(t, gateway, postRequest("/v1/reports", `{"observed":[{"route":"POST /observed-%s","result":"first","count":1}],`+
 		`"unmatched":[{"request":"POST /unmatched-%[1]s","count":1}],"warnings":[{"kind":"pattern","subject":"warning-%[1]s"}]}`, mark))
@@ -130,7 +130,7 @@ func (n *sharedNode) awaitData(t *testing.T, d *serviceData) {
 	}
 	await := func(path, pattern string) []string {
 		t.Helper()
-		r := apiRequest{path: path, headers: tenantHeader(d.full("ann"))}
+		r := apiRequest{path: path, headers: tenantHeader(d.full("default"))}
 		return awaitText(func() string { return n.mustCall(t, operatorToken, r) }, pattern)
 	}
 	exported := func() string { return strings.Join(n.export(t, ""), "\n") }

@@ -39,14 +39,14 @@ const (
 	sharedTimeout = 30 * time.Second
 )
 
-// serviceToken returns a service's token with the role gateway or client. Both have the tenant ann.
+// serviceToken returns a service's token with the role gateway or client. Both have the tenant default.
 func serviceToken(service, role string) string { return "onced_" + service + "_" + role }
 
 func sharedSettings(t *testing.T) config.Serve {
 	lines := []string{tokens.Credential{Name: "operator", Tenant: "default", Roles: tokens.AllRoles}.Line(operatorToken)}
 	for _, service := range sharedServices {
 		for _, role := range []tokens.Roles{tokens.RoleGateway, tokens.RoleClient} {
-			c := tokens.Credential{Name: markOf(service) + "-" + role.String(), Tenant: onced.FullTenant(service, "ann"), Roles: role}
+			c := tokens.Credential{Name: markOf(service) + "-" + role.String(), Tenant: onced.FullTenant(service, "default"), Roles: role}
 			c.Creates = service != onced.DefaultService
 			lines = append(lines, c.Line(serviceToken(service, role.String())))
 		}

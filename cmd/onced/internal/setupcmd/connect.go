@@ -74,7 +74,7 @@ func (c *Connect) files(ctx context.Context, s *setup, isNew bool) (files, error
 	if isNew {
 		ca, err := readFile(s.path("ca.crt"))
 		if err == nil {
-			credential, err = c.credential(table.Credentials(), routes)
+			credential, err = c.credential(s, table.Credentials(), routes)
 		}
 		if err != nil {
 			return nil, err
@@ -95,16 +95,13 @@ func (c *Connect) files(ctx context.Context, s *setup, isNew bool) (files, error
 		}
 		variables = bytes.ReplaceAll(existing.files[serviceFile], []byte(existing.layout.SettingsDir()+"/"), []byte(l.SettingsDir()+"/"))
 		f[c.Service+"/"+serviceFile] = variables
-		credential, _ = table.Lookup(valueOf(variables, "ONCED_TOKEN")) // A token that the cluster stores is not there.
+		credential.Tenant = s.tenantOf(c.Service, table)
 	}
 	if c.Config == "" {
 		return f, nil
 	}
 	f[c.Service+"/gateway-token"] = []byte(valueOf(variables, "ONCED_TOKEN") + "\n")
-	if f[c.Service+"/"+secretFile], err = s.gatewaySecret(credential.Tenant, table); err != nil {
-		return nil, err
-	}
-	return f, c.addGateway(f, s, l)
+	return f, c.addGateway(f, s, l, credential.Tenant, table)
 }
 
 // check returns an error unless the arguments fit together, and the service lacks what they would create.
@@ -122,7 +119,7 @@ func (c *Connect) check(s *setup, routes []routelist.RouteState, isNew bool) err
 		return errors.New("a gateway needs both --config and the addresses of the service's machines, and a library needs neither")
 	}
 	if !isNew && (c.Private || c.Share != "") {
-		return fmt.Errorf("%s is already connected, and keeps its keys; to add a gateway, leave out --private and --share", c.Service)
+		return fmt.Errorf("%s is already connected, and keeps its keys; repeat the command without --private or --share", c.Service)
 	}
 	if !isNew && c.Config == "" && c.Instance == 0 {
 		return fmt.Errorf("%s is already connected, and %s is ready for a library; to add a gateway, set --config", c.Service, dir)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 )
 
@@ -55,8 +56,8 @@ func (s *setup) checkUnused(address string) error {
 	return nil
 }
 
-// addGateway adds the files for the service's gateways, for HAProxy, and for Prometheus to f.
-func (c *Connect) addGateway(f files, s *setup, l layout) error {
+// addGateway adds the files for the service's gateways, for HAProxy, and for Prometheus to f. tenant is that of its token in table.
+func (c *Connect) addGateway(f files, s *setup, l layout, tenant string, table *tokens.Table) error {
 	var health []string
 	for _, host := range c.Address {
 		if err := checkHost(host); err != nil {
@@ -77,6 +78,9 @@ func (c *Connect) addGateway(f files, s *setup, l layout) error {
 	}
 	header, err := c.accountHeader(settings.Account)
 	if err != nil {
+		return err
+	}
+	if f[c.Service+"/"+secretFile], err = s.gatewaySecret(tenant, table, settings); err != nil {
 		return err
 	}
 	text, err := readBlock(c.Config, c.Service, settings.Service == "")

@@ -58,8 +58,12 @@ func (c *ReplaceToken) files(s *setup) (files, error) {
 	if c.RevokeOld {
 		lines, next = `sha256:.*\s`+regexp.QuoteMeta(replaced.Name)+`\b`, ""
 	}
+	pattern, found := regexp.MustCompile(`(?im)^[ \t]*`+lines+`.*\n?`), false
 	for name, content := range f {
-		f[name] = regexp.MustCompile(`(?im)^[ \t]*`+lines+`.*\n?`).ReplaceAllLiteral(content, []byte(next))
+		f[name], found = pattern.ReplaceAllLiteral(content, []byte(next)), found || pattern.Match(content)
+	}
+	if !found {
+		return nil, fmt.Errorf("%s has no old token; first run the command without --revoke-old", c.Service)
 	}
 	if c.RevokeOld {
 		return f, nil

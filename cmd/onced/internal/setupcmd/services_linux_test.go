@@ -1,6 +1,7 @@
 package setupcmd
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -31,7 +32,7 @@ func TestFurtherServiceNeedsAChoice(t *testing.T) {
 	const connect = "connect --setup ROOT/setup "
 	m.refuses(connect+"billing", "Programs that pay or ship the same orders must share")
 	m.refuses(connect+"billing --private --share payments", "can't be used together")
-	m.refuses(connect+"billing --share paymnets", `there is no service "paymnets"; use payments`)
+	m.refuses(connect+"billing --share paymnets", `no token of "paymnets"; the services are payments`)
 	m.refuses(connect+"default --private", "choose another name")
 
 	m.must(connect + "billing --private")
@@ -91,8 +92,29 @@ func TestReplaceToken(t *testing.T) {
 	m.want("setup/payments/gateway-token", m.token("payments"))
 	m.want("setup/n1/tokens", " billing-2.old private\n")
 
+	m.refuses("replace billing --revoke-old --setup ROOT/setup", "has no old token")
 	m.refuses("replace biling --setup ROOT/setup", "biling")
 	m.refuses("replace n1 --setup ROOT/setup", "lack the token")
 	m.edit("setup/billing/"+serviceFile, m.token("billing"), "onced_c_stored")
 	m.refuses("replace billing --setup ROOT/setup", "its tenant is unknown")
+}
+
+// editTokens replaces a pattern in the tokens files of all nodes.
+func (m machine) editTokens(pattern, next string) {
+	for _, file := range []string{"setup/n1/tokens", "setup/n2/tokens", "setup/n3/tokens"} {
+		m.write(file, regexp.MustCompile(pattern).ReplaceAllString(m.read(file), next))
+	}
+}
+
+func TestChoiceIsNeededBesideAStoredToken(t *testing.T) {
+	m := installed(t)
+	m.editTokens(`.* payments\n`, "")
+	m.refuses("connect billing --setup ROOT/setup", "must share")
+}
+
+func TestServicesOfEarlierReleasesKeepTheirOrdersApart(t *testing.T) {
+	m := installed(t)
+	m.must("connect tickets --share payments --setup ROOT/setup")
+	m.editTokens("payments gateway tickets", "tickets gateway tickets")
+	m.refuses("connect tickets --setup ROOT/setup --config ROOT/routes.yaml 10.0.2.1", `payments already uses the name "payment"`)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/terminal"
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
@@ -74,6 +75,9 @@ func (c *conversionFlags) conversion(a *cli.App, f *importFlags) (target importe
 	}
 	if !f.DryRun {
 		err = f.RequireService(a)
+	}
+	if c.Account == onced.FullTenant(f.Service, tokens.FallbackTenant) { // The user has copied the tenant of a private service's token.
+		target.Defaults.Account = tokens.FallbackTenant
 	}
 	if target.Service = f.ChosenService(); err == nil && c.For == "gateway" {
 		target.Gateway, err = c.gatewayRoutes(a, f)
@@ -239,8 +243,8 @@ func (c *importJSONLCommand) Run(a *cli.App) error {
 
 // chooseService says where the lines go that are not from an export. Without --service, an export covers all services.
 func (c *importJSONLCommand) chooseService(a *cli.App, source *importer.JSONL) error {
-	if c.Service != "" {
-		err := c.UseService(a)
+	if c.Service != "" || onced.ServiceOf(c.Tenant) != "" {
+		err := c.RequireService(a)
 		source.Service = c.ChosenService()
 		return err
 	}
