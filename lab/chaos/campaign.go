@@ -21,6 +21,7 @@ import (
 	"github.com/onced/onced/lab/chaos/clients"
 	"github.com/onced/onced/lab/chaos/cluster"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/access"
 	"github.com/onced/onced/lab/chaos/nemesis"
 	"github.com/onced/onced/lab/linear"
 )
@@ -47,6 +48,8 @@ type campaign struct {
 	watcher *cluster.Watcher
 	start   time.Time
 	report  report
+
+	restores bool // nemesis.RestoreBackup is one of the faults
 }
 
 func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) {
@@ -75,14 +78,11 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 	c.watcher = c.cluster.Watch(c.log)
 	defer c.watcher.Close()
 	injector := &nemesis.Nemesis{Cluster: c.cluster, Seed: c.Seed, Log: c.log}
-	injector.Faults, injector.Between = nemesis.Split(supported)
-	for ctx.Err() == nil && time.Since(c.start) < c.Duration && !slices.ContainsFunc(c.report.Violations, c.endsCampaign) {
-		if err := c.round(ctx, injector); err != nil {
-			return err
-		}
-		if err := c.tamper(ctx, injector); err != nil {
-			return err
-		}
+	others := slices.DeleteFunc(slices.Clone(supported), func(f nemesis.Fault) bool { return f.Name == nemesis.RestoreBackup })
+	c.restores = len(others) < len(supported)
+	injector.Faults, injector.Between = nemesis.Split(others)
+	if err := c.runRounds(ctx, injector); err != nil {
+		return err
 	}
 	fmt.Printf("\n%s", c.report.markdown())
 	if len(c.report.Violations) > 0 {
@@ -90,6 +90,33 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 		return errViolation
 	}
 	return nil
+}
+
+// runRounds runs rounds until the time is up or the campaign must end.
+func (c *campaign) runRounds(ctx context.Context, injector *nemesis.Nemesis) error {
+	for c.canContinue(ctx) {
+		if err := c.round(ctx, injector); err != nil {
+			return err
+		}
+		if c.restoreIsDue() && c.canContinue(ctx) {
+			if err := c.restore(ctx); err != nil {
+				return err
+			}
+			continue // Even if the time is up, a round must show that the restored cluster works.
+		}
+		if err := c.tamper(ctx, injector); err != nil {
+			return err
+		}
+		if time.Since(c.start) >= c.Duration {
+			break
+		}
+	}
+	return nil
+}
+
+// canContinue reports whether neither a signal nor a violation has ended the campaign.
+func (c *campaign) canContinue(ctx context.Context) bool {
+	return ctx.Err() == nil && !slices.ContainsFunc(c.report.Violations, c.endsCampaign)
 }
 
 // waitForMemory waits until the cluster remembers requests. That needs all members, so the first fault could delay it.
@@ -109,7 +136,7 @@ func (c *campaign) waitForMemory(ctx context.Context) error {
 // campaign has them too.
 func (c *campaign) tamper(ctx context.Context, injector *nemesis.Nemesis) error {
 	isDue := len(injector.Faults) == 0 || c.report.Rounds%tamperRounds == 0 || time.Since(c.start) >= c.Duration
-	if !isDue || len(injector.Between) == 0 || ctx.Err() != nil || slices.ContainsFunc(c.report.Violations, c.endsCampaign) {
+	if !isDue || len(injector.Between) == 0 || !c.canContinue(ctx) {
 		return nil
 	}
 	injected, found := injector.RunBetween(context.WithoutCancel(ctx))
@@ -147,12 +174,8 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 			return err
 		}
 	}
-	h := history.New(c.start)
-	users := &clients.Clients{
-		APIs: c.cluster.URLs(), Gateways: c.cluster.Gateways(), Redis: c.cluster.RedisAddrs(), Seat: c.cluster.Seat, History: h,
-		Prefix: fmt.Sprintf("r%d", c.report.Rounds), Seed: c.Seed*1000 + uint64(c.report.Rounds), Guards: c.cluster.Shop() != nil,
-		Billing: c.cluster.Billing(),
-	}
+	services := c.newClients(fmt.Sprint("r", c.report.Rounds))
+	h := services[0].History
 	remaining := max(c.Duration-time.Since(c.start), 5*time.Second)
 	round, endRound := context.WithTimeout(ctx, min(c.Round, remaining))
 	defer endRound()
@@ -162,10 +185,12 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	work, endWork := context.WithCancel(ctx)
 	defer endWork()
 	var working sync.WaitGroup
-	working.Go(func() { users.Run(work) })
+	for _, users := range services {
+		working.Go(func() { users.Run(work) })
+	}
 	working.Go(func() { h.WatchStalls(work) })
 	if c.Encrypt {
-		working.Go(func() { c.report.Erasures += eraseRegularly(work, users.APIs) })
+		working.Go(func() { c.report.Erasures += eraseRegularly(work, services[0].APIs) })
 	}
 	var differing []check.Violation
 	working.Go(func() { differing = c.compareRegularly(work) })
@@ -175,7 +200,7 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	found = append(found, differing...)
 	c.log(fmt.Sprintf("round %d: checking %s calls; the running nodes have had %.0f operations in batches",
 		c.report.Rounds, thousands(h.Sent), c.cluster.BatchOperations(ctx)))
-	found = append(found, c.check(ctx, users)...)
+	found = append(found, c.check(ctx, services[0], services[1:])...)
 	verdicts, tooLong := check.Pauses(h)
 	found = append(found, tooLong...)
 	for _, v := range found {
@@ -185,14 +210,18 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	}
 	c.report.add(h, time.Since(c.start), found)
 	c.report.addVerdicts(verdicts)
+	for _, users := range services[1:] {
+		c.report.Checked.PrivateBills += len(users.History.Bills)
+		c.report.Checked.PrivatePayments += len(users.History.Payments)
+	}
 	if err := c.report.write(c.Out); err != nil || len(found) == 0 {
 		return err
 	}
-	return c.writeEvidence(h, found)
+	return c.writeEvidence("round", services, found)
 }
 
 // check waits until the cluster is healthy and returns all violations of the round.
-func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []check.Violation) {
+func (c *campaign) check(ctx context.Context, users *clients.Clients, private []*clients.Clients) (found []check.Violation) {
 	h := users.History
 	add := func(name string, err error) {
 		if err != nil {
@@ -206,21 +235,37 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 		add(check.Nodes, c.cluster.WaitCancels(ctx, recoverTimeout))
 		ofBills := make(chan []check.Violation)
 		go func() { ofBills <- c.checkBills(ctx, users) }() // It mostly waits, like the next steps.
+		ofPrivate := make(chan []check.Violation)
+		for _, others := range private {
+			go func() { ofPrivate <- c.checkPrivate(ctx, others) }()
+		}
 		if len(h.FailedReserves) > 0 {
 			time.Sleep(lateReserveDelay)
 		}
-		add(check.Outcomes, c.waitSettled(ctx, users.Prefix+"-order"))
+		start := time.Now()
+		settled, err := c.waitSettled(ctx, users)
+		add(check.Outcomes, err)
+		if err == nil && settled > 0 {
+			c.report.Settled += settled
+			c.report.SettleTime = max(c.report.SettleTime, seconds(int64(time.Since(start))))
+		}
 		// In an incident, the cluster can refuse new keys, so each of thousands of orders would wait until its time limit.
 		incident := c.cluster.CheckNoIncident(ctx)
 		if add(check.Tables, incident); incident == nil {
 			users.RepeatOrders()
 			users.RepeatOldKeys()
 		}
-		if incident == nil && users.Guards {
+		if incident == nil && users.Shop != nil {
 			users.PayAgain()
-			found = append(found, check.Ledger(h, c.cluster.Shop().Ledger())...)
+			found = append(found, check.Ledger(h, users.Shop.Ledger())...)
 		}
 		found = append(found, <-ofBills...)
+		if users.Billing != nil {
+			c.report.Bills.add(h, users.Billing.Bill)
+		}
+		for range private {
+			found = append(found, <-ofPrivate...)
+		}
 		add(check.Tables, c.compareTables(ctx))
 		add(check.Comparison, c.compareAfterRound(ctx))
 		add(check.Tables, c.cluster.CheckNoIncident(ctx))
@@ -253,16 +298,16 @@ func (c *campaign) newAlarms() (found []check.Violation) {
 	return found
 }
 
-// waitSettled waits until the gateways have settled all orders whose keys have the prefix.
-func (c *campaign) waitSettled(ctx context.Context, prefix string) error {
-	keeper, err := newKeeper(clients.Account, c.cluster.URLs()...)
+// waitSettled waits until the gateways have settled all orders of the clients. It returns the number of orders that were open.
+func (c *campaign) waitSettled(ctx context.Context, users *clients.Clients) (int, error) {
+	keeper, err := newKeeper(onced.FullTenant(users.Service, clients.Account), users.APIs...)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer keeper.Close(ctx)
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	start, settled := time.Now(), map[onced.Key]bool{}
+	prefix, settled := users.Prefix+"-order", map[onced.Key]bool{}
 	err = harness.Poll(ctx, func() error {
 		for _, state := range []onced.State{onced.StateInProgress, onced.StateUnknown} {
 			page, err := keeper.List(ctx, onced.ListRequest{State: state, Prefix: prefix, Limit: onced.MaxListLimit})
@@ -279,15 +324,13 @@ func (c *campaign) waitSettled(ctx context.Context, prefix string) error {
 		}
 		return nil
 	})
-	if err == nil && len(settled) > 0 {
-		c.report.Settled += len(settled)
-		c.report.SettleTime = max(c.report.SettleTime, seconds(int64(time.Since(start))))
-	}
-	return err
+	return len(settled), err
 }
 
 func newKeeper(tenant string, nodes ...string) (*client.Client, error) {
-	return client.New(client.Config{Nodes: nodes, Tenant: tenant, Timeout: 10 * time.Second, TryTimeout: 3 * time.Second})
+	return client.New(client.Config{
+		Nodes: nodes, Token: access.Operator, Tenant: tenant, Timeout: 10 * time.Second, TryTimeout: 3 * time.Second,
+	})
 }
 
 func (c *campaign) compareTables(ctx context.Context) error {
@@ -364,9 +407,10 @@ func readFinal(ctx context.Context, keeper onced.Keeper, key string) (history.Re
 	return r, nil
 }
 
-// writeEvidence writes the history of the round and the violations next to the nodes' logs. If the
-// campaign continues, the names of the files begin with the round.
-func (c *campaign) writeEvidence(h *history.History, found []check.Violation) error {
+// writeEvidence writes the history of each service and the violations next to the nodes' logs. If the
+// campaign continues, the names of the files begin with the stage and the number of the round.
+func (c *campaign) writeEvidence(stage string, services []*clients.Clients, found []check.Violation) error {
+	h := services[0].History
 	var text strings.Builder
 	for _, v := range found {
 		fmt.Fprintln(&text, v)
@@ -376,7 +420,12 @@ func (c *campaign) writeEvidence(h *history.History, found []check.Violation) er
 	}
 	prefix := ""
 	if !slices.ContainsFunc(found, c.endsCampaign) {
-		prefix = fmt.Sprintf("round-%d-", c.report.Rounds)
+		prefix = fmt.Sprintf("%s-%d-", stage, c.report.Rounds)
+	}
+	for _, users := range services[1:] {
+		if err := users.History.Write(filepath.Join(c.dir, prefix+"history-"+users.Service+".jsonl")); err != nil {
+			return err
+		}
 	}
 	return errors.Join(h.Write(filepath.Join(c.dir, prefix+"history.jsonl")),
 		os.WriteFile(filepath.Join(c.dir, prefix+"violations.txt"), []byte(text.String()), 0o600))

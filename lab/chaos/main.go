@@ -30,18 +30,19 @@ import (
 )
 
 type options struct {
-	Duration time.Duration `default:"2m" help:"How long to inject faults (default: ${default}). The checks take additional time."`
-	Round    time.Duration `default:"25s" help:"Time between two checks (default: ${default})."`
-	Seed     uint64        `help:"Selects the faults. The default is a random seed."`
-	Faults   []string      `placeholder:"NAME,..." help:"Inject only these faults. A name can end in *. With none, write at full load on the disk of $TMPDIR, and fail if there is an election."`
-	Skip     []string      `placeholder:"NAME,..." help:"Do not inject these faults. A name can end in *."`
-	List     bool          `help:"List all faults."`
-	Isolated bool          `help:"Exit with code 77 if this machine has no network namespaces, instead of skipping some faults."`
-	Compose  bool          `help:"Test containers of the shipped image instead of processes."`
-	Encrypt  bool          `help:"Encrypt the files of the nodes, rotate the key in each round, and make the nodes purge their files."`
-	Prove    bool          `help:"Add each known bug to the nodes, one at a time, and verify that the campaign finds it."`
-	Bug      string        `placeholder:"NAME" help:"Add a known bug to the nodes. The bugs are in lab/chaos/bugs."`
-	Out      string        `placeholder:"DIR" type:"path" help:"Write the report to DIR/campaign.md and DIR/campaign.json."`
+	Duration   time.Duration `default:"2m" help:"How long to inject faults (default: ${default}). The checks take additional time."`
+	Round      time.Duration `default:"25s" help:"Time between two checks (default: ${default})."`
+	Seed       uint64        `help:"Selects the faults. The default is a random seed."`
+	Faults     []string      `placeholder:"NAME,..." help:"Inject only these faults. A name can end in *. With none, write at full load on the disk of $TMPDIR, and fail if there is an election."`
+	Skip       []string      `placeholder:"NAME,..." help:"Do not inject these faults. A name can end in *."`
+	List       bool          `help:"List all faults."`
+	Isolated   bool          `help:"Exit with code 77 if this machine has no network namespaces, instead of skipping some faults."`
+	Compose    bool          `help:"Test containers of the shipped image instead of processes."`
+	Encrypt    bool          `help:"Encrypt the files of the nodes, rotate the key in each round, and make the nodes purge their files."`
+	OneService bool          `help:"Leave out the private service, which runs beside the default one with the same keys."`
+	Prove      bool          `help:"Add each known bug to the nodes, one at a time, and verify that the campaign finds it."`
+	Bug        string        `placeholder:"NAME" help:"Add a known bug to the nodes. The bugs are in lab/chaos/bugs."`
+	Out        string        `placeholder:"DIR" type:"path" help:"Write the report to DIR/campaign.md and DIR/campaign.json."`
 }
 
 var (
@@ -142,6 +143,9 @@ func (o options) repeatCommand() string {
 	if o.Encrypt {
 		command += " --encrypt"
 	}
+	if o.OneService {
+		command += " --one-service"
+	}
 	if o.Compose {
 		command += " --compose"
 	}
@@ -152,6 +156,7 @@ func (o options) repeatCommand() string {
 func newCluster(ctx context.Context, o options, dir string) (*cluster.Cluster, error) {
 	settings := cluster.Options{
 		Dir: dir, Seed: o.Seed, Binary: filepath.Join(dir, "onced"), Plain: o.isFullLoad(), Encrypt: o.Encrypt, Duration: o.Duration,
+		Private: !o.OneService && !o.Compose && !o.isFullLoad(),
 	}
 	if o.Compose {
 		if out, err := exec.CommandContext(ctx, "docker", "info").CombinedOutput(); err != nil {

@@ -23,7 +23,6 @@ func (c *campaign) checkBills(ctx context.Context, users *clients.Clients) []che
 		return []check.Violation{{Check: check.Outcomes, Text: "settling the bills: " + err.Error()}}
 	}
 	users.RepeatBills()
-	c.report.Bills.add(users.History, users.Billing.Bill)
 	return check.Billing(users.History, users.Billing.Bill)
 }
 
@@ -38,7 +37,8 @@ func (c *campaign) resolveBills(ctx context.Context, users *clients.Clients) err
 	defer cancel()
 	list := func(state onced.State) ([]onced.Record, error) {
 		page, err := keeper.List(ctx, onced.ListRequest{
-			AllTenants: true, State: state, Prefix: users.BillPrefix(billing.Hold), Limit: onced.MaxListLimit,
+			AllTenants: true, OfService: users.Service, State: state,
+			Prefix: users.BillPrefix(billing.Hold), Limit: onced.MaxListLimit,
 		})
 		return page.Records, err
 	}
@@ -72,7 +72,7 @@ func (c *campaign) resolveBills(ctx context.Context, users *clients.Clients) err
 func resolutionOf(rec onced.Record, bill billing.Bill) onced.ResolveRequest {
 	r := onced.ResolveRequest{ID: rec.ID, Token: rec.Token, Reason: "compared with the charges"}
 	if bill.Charges > 0 {
-		r.Response = &onced.Response{Status: http.StatusCreated, Body: []byte(billing.Receipt(string(rec.Key)))}
+		r.Response = &onced.Response{Status: http.StatusCreated, Body: []byte(bill.Receipt)}
 	}
 	return r
 }

@@ -18,30 +18,32 @@ import (
 
 // report is the result of a campaign.
 type report struct {
-	Seed        uint64                    `json:"seed"`
-	Start       time.Time                 `json:"start"`
-	Seconds     float64                   `json:"seconds"`
-	Containers  bool                      `json:"containers"`
-	Encrypted   bool                      `json:"encrypted,omitempty"`
-	RemovedKeys int                       `json:"removed_keys,omitempty"` // encryption keys whose rotation was completed
-	Erasures    int                       `json:"erasures,omitempty"`
-	Rounds      int                       `json:"rounds"`
-	Calls       int                       `json:"calls"`
-	Writes      int                       `json:"acknowledged_writes"`
-	Faults      int                       `json:"faults"`
-	Combined    int                       `json:"combined_faults"` // two at the same time
-	Checked     checked                   `json:"checked"`
-	Comparisons comparisons               `json:"comparisons"`
-	Tamperings  int                       `json:"tamperings"` // faults between rounds, which Faults does not count
-	Bills       billReport                `json:"failing_service"`
-	Settled     int                       `json:"orders_settled_after_faults"`
-	SettleTime  float64                   `json:"settle_seconds"` // the longest time after a round until all orders were settled
-	Undecided   int                       `json:"undecided_keys"` // porcupine reached its time limit
-	Effects     map[string][]interruption `json:"effects"`        // by fault
-	Stalls      stalls                    `json:"machine_stalls"`
-	Excused     int                       `json:"excused_periods"` // within their limits only because the machine stalled
-	Unsupported []string                  `json:"unsupported_faults,omitempty"`
-	Violations  []check.Violation         `json:"violations"`
+	Seed          uint64                    `json:"seed"`
+	Start         time.Time                 `json:"start"`
+	Seconds       float64                   `json:"seconds"`
+	Containers    bool                      `json:"containers"`
+	Encrypted     bool                      `json:"encrypted,omitempty"`
+	RemovedKeys   int                       `json:"removed_keys,omitempty"` // encryption keys whose rotation was completed
+	Erasures      int                       `json:"erasures,omitempty"`
+	Rounds        int                       `json:"rounds"`
+	Calls         int                       `json:"calls"`
+	Writes        int                       `json:"acknowledged_writes"`
+	Faults        int                       `json:"faults"`
+	Combined      int                       `json:"combined_faults"` // two at the same time
+	Checked       checked                   `json:"checked"`
+	Comparisons   comparisons               `json:"comparisons"`
+	Tamperings    int                       `json:"tamperings"` // faults between rounds, which Faults does not count
+	Restores      int                       `json:"restores"`   // likewise
+	RestoredBills int                       `json:"bills_across_restores"`
+	Bills         billReport                `json:"failing_service"`
+	Settled       int                       `json:"orders_settled_after_faults"`
+	SettleTime    float64                   `json:"settle_seconds"` // the longest time after a round until all orders were settled
+	Undecided     int                       `json:"undecided_keys"` // porcupine reached its time limit
+	Effects       map[string][]interruption `json:"effects"`        // by fault
+	Stalls        stalls                    `json:"machine_stalls"`
+	Excused       int                       `json:"excused_periods"` // within their limits only because the machine stalled
+	Unsupported   []string                  `json:"unsupported_faults,omitempty"`
+	Violations    []check.Violation         `json:"violations"`
 }
 
 // checked contains the number of items that each check has examined.
@@ -61,6 +63,9 @@ type checked struct {
 	OldKeys        int `json:"old_keys"`
 	LateReserves   int `json:"late_reserves"`
 	ExpiredKeys    int `json:"key_expired"`
+
+	PrivateBills    int `json:"bills_of_private_service"`
+	PrivatePayments int `json:"payments_of_private_service"`
 }
 
 func thousands(n int) string { return terminal.Thousands(n) }
@@ -125,6 +130,13 @@ func (r *report) markdown() string {
 		thousands(c.PaysOrders), thousands(c.PaysKeys), thousands(c.Keyless), thousands(c.Statuses))
 	fmt.Fprintf(&b, "- Checked for late retries: %s old keys, with %s reserves, of which %s got key_expired\n",
 		thousands(c.OldKeys), thousands(c.LateReserves), thousands(c.ExpiredKeys))
+	if c.PrivateBills > 0 {
+		fmt.Fprintf(&b, "- Checked in a second service with the same keys: %s bills and %s requests for orders\n",
+			thousands(c.PrivateBills), thousands(c.PrivatePayments))
+	}
+	if r.Restores > 0 {
+		fmt.Fprintf(&b, "- Restores from a backup: %d, with %s bills before and after\n", r.Restores, thousands(r.RestoredBills))
+	}
 	fmt.Fprintf(&b, "- Compared on demand: %s\n", r.Comparisons)
 	if r.Tamperings > 0 {
 		fmt.Fprintf(&b, "- %d faults between rounds damaged the table of a running node\n", r.Tamperings)

@@ -22,7 +22,7 @@ func Billing(h *history.History, final func(key string) billing.Bill) []Violatio
 		switch {
 		case isPaid && r.Charges == 0:
 			c.add(Bills, r.Key, "a client was told that it is paid, with status %d, but it had no charge", r.Status)
-		case isSuccess && r.Body != billing.Receipt(r.Key):
+		case isSuccess && r.Body != final(r.Key).Receipt:
 			c.add(Bills, r.Key, "a client received status %d with the receipt %q", r.Status, r.Body)
 		case r.Status == http.StatusServiceUnavailable && r.Code != "" && r.Retry != string(onced.RetrySameKey):
 			c.add(Bills, r.Key, "%s had the advice %q", r.Code, r.Retry)

@@ -30,7 +30,7 @@ func TestBilling(t *testing.T) {
 	} {
 		tc.response.Key = "k"
 		h := &history.History{Bills: []history.Bill{tc.response.Bill}, BillResponses: []response{tc.response}}
-		found := Billing(h, func(string) billing.Bill { return billing.Bill{Charges: tc.charges} })
+		found := Billing(h, func(string) billing.Bill { return billing.Bill{Charges: tc.charges, Receipt: "paid k"} })
 		if !strings.Contains(fmt.Sprint(found), tc.want) {
 			t.Errorf("%+v: got %v", tc, found)
 		}

@@ -24,6 +24,7 @@ const (
 	Tables          = "tables"          // the nodes' tables have the same checksum
 	Comparison      = "comparison"      // the comparison on demand reports no difference, and leaves out no healthy node
 	Tampering       = "tampering"       // onced finds the damage to a running node's table, stops that node, and reports the incident
+	Restore         = "restore"         // a backup, its restore, and the end of its gaps succeed
 	Reads           = "reads"           // no node returns a record that was never written
 	Charges         = "charges"         // the provider's charges match the clients' responses
 	Guards          = "guards"          // the shop's ledger has one payment for each order, and no refunds that overlap

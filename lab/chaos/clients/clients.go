@@ -21,14 +21,17 @@ import (
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/access"
 	"github.com/onced/onced/lab/chaos/internal/billing"
+	"github.com/onced/onced/lab/chaos/shop"
 )
 
 // settleTimeout is how long a holder repeats the call that ends its operation.
 const settleTimeout = 40 * time.Second
 
-// Clients are the clients of one round.
+// Clients are the clients of one service in one round.
 type Clients struct {
+	Service  string   // a private service has only the clients of Shop and Billing
 	APIs     []string // base URLs, by seat
 	Gateways []string
 	Redis    []string // addresses of the Redis ports; empty if there are none
@@ -37,10 +40,11 @@ type Clients struct {
 	History *history.History
 	Prefix  string // of all keys
 	Seed    uint64
-	Guards  bool             // the gateways have the routes of package shop
-	Billing *billing.Service // nil if the gateways do not have its routes
+	Shop    *shop.Shop       // nil if the gateways do not have its routes
+	Billing *billing.Service // likewise
 
-	http *http.Client
+	connect sync.Once // creates http
+	http    *http.Client
 
 	mu      sync.Mutex
 	tokens  map[string][]uint64 // for linearClient: the tokens that any client received, by key
@@ -51,23 +55,29 @@ type Clients struct {
 	lastValue map[string]string // for redisClient: a value that a client has set or read, by key
 }
 
+// kind is a number of clients that behave alike.
+type kind struct {
+	count int
+	run   func(ctx context.Context, id int, random *rand.Rand)
+}
+
 // Run runs the clients until ctx ends and they have finished their operations.
 func (c *Clients) Run(ctx context.Context) {
-	transport := remote.NewTransport(nil)
-	defer transport.CloseIdleConnections()
-	c.http = &http.Client{Transport: transport}
+	defer c.Close()
 	c.tokens, c.lastValue = map[string][]uint64{}, map[string]string{}
 	var running sync.WaitGroup
-	running.Go(func() { c.probe(ctx) })
+	// These kinds come first, so that they have the same numbers, and therefore the same keys, in all services.
+	kinds := []kind{{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys}, {1, c.payer}}
+	if c.Service == onced.DefaultService {
+		running.Go(func() { c.probe(ctx) })
+		kinds = append(kinds, []kind{
+			{8, c.linearClient}, {5, c.worker}, {3, c.buyer}, {2, c.reserveWithoutOwner}, {2, c.reserveOnTwoNodes},
+			{1, c.holdLeases}, {1, c.readStale}, {6, c.redisClient}, {1, c.rushOfWorkers}, {1, c.rushOfBuyers},
+			{1, c.retryLate},
+		}...)
+	}
 	id := 0
-	for _, kind := range []struct {
-		count int
-		run   func(ctx context.Context, id int, random *rand.Rand)
-	}{
-		{8, c.linearClient}, {5, c.worker}, {3, c.buyer}, {2, c.reserveWithoutOwner}, {2, c.reserveOnTwoNodes},
-		{1, c.holdLeases}, {1, c.readStale}, {6, c.redisClient}, {1, c.rushOfWorkers}, {1, c.rushOfBuyers},
-		{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys}, {1, c.payer}, {1, c.retryLate},
-	} {
+	for _, kind := range kinds {
 		for range kind.count {
 			id++
 			number, random := id, rand.New(rand.NewPCG(c.Seed, uint64(id)))
@@ -76,6 +86,17 @@ func (c *Clients) Run(ctx context.Context) {
 	}
 	running.Wait()
 }
+
+func (c *Clients) client() *http.Client {
+	c.connect.Do(func() { c.http = &http.Client{Transport: remote.NewTransport(nil)} })
+	return c.http
+}
+
+// Close closes the idle connections. The clients remain usable.
+func (c *Clients) Close() { c.client().CloseIdleConnections() }
+
+// bearer returns the header of a call to a node.
+func bearer(token string) http.Header { return http.Header{"Authorization": {"Bearer " + token}} }
 
 // response is the response to an HTTP request, with all fields that the clients read.
 type response struct {
@@ -120,7 +141,7 @@ func (c *Clients) send(ctx context.Context, method, url string, header http.Head
 		request.Header[name] = values
 	}
 	request.GetBody = nil // prevents net/http from repeating the request
-	got, err := c.http.Do(request)
+	got, err := c.client().Do(request)
 	if err != nil {
 		return response{err: err}
 	}
@@ -137,14 +158,14 @@ func (c *Clients) send(ctx context.Context, method, url string, header http.Head
 func (c *Clients) call(seat int, key, verb string, timeout time.Duration, body object) response {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return c.send(ctx, http.MethodPost, c.APIs[seat%len(c.APIs)]+"/v1/keys/"+key+"/"+verb, nil, body)
+	return c.send(ctx, http.MethodPost, c.APIs[seat%len(c.APIs)]+"/v1/keys/"+key+"/"+verb, bearer(access.Default), body)
 }
 
 // get reads a key's record from a node, with a timeout.
 func (c *Clients) get(seat int, key, query string, timeout time.Duration) response {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return c.send(ctx, http.MethodGet, c.APIs[seat]+"/v1/keys/"+key+query, nil, nil)
+	return c.send(ctx, http.MethodGet, c.APIs[seat]+"/v1/keys/"+key+query, bearer(access.Default), nil)
 }
 
 func (c *Clients) addRead(r history.Record) {

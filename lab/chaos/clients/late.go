@@ -13,7 +13,9 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/access"
 )
 
 // A campaign cannot wait for a day. So these clients import records that were completed long ago, and retry them while their
@@ -93,10 +95,10 @@ func (l *lateCaller) run(ctx context.Context) {
 }
 
 // persist posts to random nodes until one decides. It reports false if ctx ends first.
-func (l *lateCaller) persist(ctx context.Context, path string, body object) (response, bool) {
+func (l *lateCaller) persist(ctx context.Context, path string, header http.Header, body object) (response, bool) {
 	for ctx.Err() == nil {
 		try, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		r := l.send(try, http.MethodPost, l.APIs[l.random.IntN(len(l.APIs))]+path, nil, body)
+		r := l.send(try, http.MethodPost, l.APIs[l.random.IntN(len(l.APIs))]+path, header, body)
 		cancel()
 		if !r.undecided() {
 			return r, true
@@ -126,7 +128,9 @@ func (l *lateCaller) importKey(ctx context.Context) bool {
 	item["tenant"], item["key"], item["state"] = "default", l.key.Key, "completed"
 	item["created_at"], item["expires_at"] = l.key.CompletedAt, l.key.ExpiresAt()
 	item["response"] = object{"status": status}
-	r, isDecided := l.persist(ctx, "/v1/import", object{"items": []object{item}})
+	header := bearer(access.Operator)
+	header.Set(wire.ServiceHeader, onced.DefaultService)
+	r, isDecided := l.persist(ctx, "/v1/import", header, object{"items": []object{item}})
 	if !isDecided {
 		return false
 	}
@@ -148,14 +152,15 @@ func (l *lateCaller) retry(ctx context.Context) string {
 // reserve records the result of a reserve, and completes a reservation. It returns "" if ctx ends before a decision.
 func (l *lateCaller) reserve(ctx context.Context, kind history.LateKind, key string, body object) string {
 	body["owner"] = fmt.Sprint("late-", l.random.Uint64())
-	r, isDecided := l.persist(ctx, "/v1/keys/"+key+"/reserve", body)
+	r, isDecided := l.persist(ctx, "/v1/keys/"+key+"/reserve", bearer(access.Default), body)
 	if !isDecided {
 		return ""
 	}
 	late := history.LateReserve{OldKey: l.key, Kind: kind, Result: cmp.Or(r.Code, r.Outcome), Received: time.Now()}
 	l.History.Add(func(h *history.History) { h.LateReserves = append(h.LateReserves, late) })
 	if late.Result == history.Reserved {
-		l.persist(ctx, "/v1/keys/"+key+"/complete", object{"token": r.Token, "response": object{"status": http.StatusOK}})
+		completion := object{"token": r.Token, "response": object{"status": http.StatusOK}}
+		l.persist(ctx, "/v1/keys/"+key+"/complete", bearer(access.Default), completion)
 	}
 	return late.Result
 }

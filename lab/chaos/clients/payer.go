@@ -31,6 +31,10 @@ var requestFaults = []billing.Fault{billing.ErrorBefore, billing.ErrorAfter, bil
 // BillPrefix returns the prefix of the keys for a route of package billing.
 func (c *Clients) BillPrefix(route string) string { return c.Prefix + "-bill-" + route + "-" }
 
+func newBill(prefix, route string, n int) history.Bill {
+	return history.Bill{Key: fmt.Sprint(prefix, n), Account: fmt.Sprint("payer", n%billAccounts), Route: route}
+}
+
 // payer sends new bills at a steady rate, however slow the service is. It retries even against the gateway's advice.
 func (c *Clients) payer(ctx context.Context, _ int, random *rand.Rand) {
 	var running sync.WaitGroup
@@ -38,7 +42,7 @@ func (c *Clients) payer(ctx context.Context, _ int, random *rand.Rand) {
 	firstGateway := random.IntN(len(c.Gateways))
 	for n := 0; c.Billing != nil && ctx.Err() == nil; n++ {
 		route := billing.Routes[n%len(billing.Routes)]
-		bill := history.Bill{Key: fmt.Sprint(c.BillPrefix(route), n), Account: fmt.Sprint("payer", n%billAccounts), Route: route}
+		bill := newBill(c.BillPrefix(route), route, n)
 		c.History.Add(func(h *history.History) { h.Bills = append(h.Bills, bill) })
 		var fault billing.Fault
 		if random.IntN(4) == 0 {
@@ -88,9 +92,22 @@ func (c *Clients) addBillResponse(r history.BillResponse) {
 	c.History.Add(func(h *history.History) { h.BillResponses = append(h.BillResponses, r) })
 }
 
-// RepeatBills sends every bill again, until it is paid or settleTimeout has passed. Run must have returned.
-func (c *Clients) RepeatBills() {
-	bills := c.History.Bills
+// AddBills adds count bills for each route to the history, and returns them. It does not send them.
+func (c *Clients) AddBills(group string, routes []string, count int) (bills []history.Bill) {
+	for _, route := range routes {
+		for n := range count {
+			bills = append(bills, newBill(c.BillPrefix(route)+group+"-", route, n))
+		}
+	}
+	c.History.Add(func(h *history.History) { h.Bills = append(h.Bills, bills...) })
+	return bills
+}
+
+// RepeatBills calls PayBills for every bill. Run must have returned.
+func (c *Clients) RepeatBills() { c.PayBills(c.History.Bills) }
+
+// PayBills sends each bill until it is paid or settleTimeout has passed.
+func (c *Clients) PayBills(bills []history.Bill) {
 	if len(bills) == 0 {
 		return
 	}

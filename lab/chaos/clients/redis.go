@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/access"
 	"github.com/onced/onced/lab/linear"
 )
 
@@ -30,12 +31,23 @@ func (c *Clients) redisClient(ctx context.Context, id int, random *rand.Rand) {
 			continue
 		}
 		replies := bufio.NewReader(conn)
-		for ctx.Err() == nil && random.IntN(50) != 0 && c.sendCommands(conn, replies, id, random) {
+		isAccepted := authenticate(conn, replies)
+		for isAccepted && ctx.Err() == nil && random.IntN(50) != 0 && c.sendCommands(conn, replies, id, random) {
 			harness.Sleep(ctx, upTo(random, 20*time.Millisecond))
 		}
 		conn.Close()
 		harness.Sleep(ctx, 100*time.Millisecond) // lost commands make the check much more expensive
 	}
+}
+
+// authenticate reports whether a node has accepted the token.
+func authenticate(conn net.Conn, replies *bufio.Reader) bool {
+	_ = conn.SetDeadline(time.Now().Add(500 * time.Millisecond))
+	if _, err := fmt.Fprintf(conn, "*2\r\n$4\r\nAUTH\r\n$%d\r\n%s\r\n", len(access.Default), access.Default); err != nil {
+		return false
+	}
+	reply, _ := replies.ReadString('\n')
+	return reply == "+OK\r\n"
 }
 
 // sendCommands sends commands and adds them to the history. It returns false if a reply is missing.

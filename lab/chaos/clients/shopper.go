@@ -40,7 +40,7 @@ func (c *Clients) shopper(ctx context.Context, prefix string, kind history.Payme
 	var running sync.WaitGroup
 	defer running.Wait()
 	room := make(chan struct{}, openOrders)
-	for n := 0; c.Guards && ctx.Err() == nil; n++ {
+	for n := 0; c.Shop != nil && ctx.Err() == nil; n++ {
 		room <- struct{}{}
 		var keys sync.WaitGroup
 		count := keysPerOrder

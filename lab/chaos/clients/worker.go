@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/internal/access"
 )
 
 const (
@@ -32,7 +33,7 @@ func (c *Clients) worker(ctx context.Context, id int, random *rand.Rand) {
 func (c *Clients) newKeeper(id int) *client.Client {
 	first := id % len(c.APIs)
 	keeper, err := client.New(client.Config{
-		Nodes: slices.Concat(c.APIs[first:], c.APIs[:first]), Tenant: "default",
+		Nodes: slices.Concat(c.APIs[first:], c.APIs[:first]), Token: access.Default, Tenant: "default",
 		Timeout: 8 * time.Second, TryTimeout: 1500 * time.Millisecond,
 	})
 	if err != nil {

@@ -1,8 +1,8 @@
 //go:build linux
 
 // Package cluster runs the cluster that the campaign tests: three nodes with gateways, a gateway
-// without a node, and the payment provider behind them. It can inject faults into each node's process,
-// network, disk, and clock.
+// without a node, and the payment provider behind them. A private service can run beside these, with its own
+// gateways and backend. The package can inject faults into each node's process, network, disk, and clock.
 //
 // A node runs as a process in its own network namespace with its own disk, as a process on the
 // loopback network, or as a container of the shipped image. Only the first option supports all
@@ -28,11 +28,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/harness"
-	"github.com/onced/onced/lab/chaos/internal/billing"
-	"github.com/onced/onced/lab/chaos/shop"
+	"github.com/onced/onced/lab/chaos/internal/access"
 )
 
 // Size is the number of nodes.
@@ -55,6 +55,8 @@ type Options struct {
 	Plain bool
 	// Encrypt gives the nodes an encryption key.
 	Encrypt bool
+	// Private adds a private service. The nodes then require API tokens.
+	Private bool
 	// Duration is how long clients will write. It decides the size of the disks.
 	Duration time.Duration
 }
@@ -65,13 +67,11 @@ type Cluster struct {
 
 	options  Options
 	nodes    *harness.Cluster
-	network  *network         // nil unless the nodes have their own network namespaces
-	project  *project         // nil unless the nodes are containers
-	provider string           // base URL of the payment provider
-	gateway  *gateway         // nil if the nodes are containers
-	shop     *shop.Shop       // likewise
-	billing  *billing.Service // likewise
-	close    func()           // stops the provider and the shop
+	network  *network   // nil unless the nodes have their own network namespaces
+	project  *project   // nil unless the nodes are containers
+	provider string     // base URL of the payment provider
+	services []*Service // the default service comes first
+	close    func()     // stops the provider
 
 	keys [][crypt.KeyBytes]byte // the content of keyFile
 
@@ -99,12 +99,13 @@ func New(o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c.provider, c.close = payments.URL(), payments.Close
-	c.billing = billing.New(o.Seed)
-	if c.shop, err = shop.New(net.JoinHostPort(host, "0"), c.provider); err != nil {
+	first, err := c.addService(onced.DefaultService, access.Default, host)
+	if err != nil {
 		return c, err
 	}
-	c.shop.Handle("/bills/", c.billing)
-	c.close = func() { c.shop.Close(); payments.Close() }
+	if err := os.WriteFile(c.tokensFile(), []byte(access.TokensFile()), 0o600); err != nil {
+		return c, err
+	}
 	if err := os.WriteFile(c.secretFile(), []byte(rand.Text()+rand.Text()), 0o600); err != nil {
 		return c, err
 	}
@@ -120,9 +121,19 @@ func New(o Options) (*Cluster, error) {
 			return c, err
 		}
 	}
-	c.gateway, err = c.newGateway()
-	return c, err
+	first.inNodes = c.nodes.Gateways()
+	if err := c.addGateway(first); err != nil || !o.Private {
+		return c, err
+	}
+	second, err := c.addService(access.PrivateService, access.Private, host)
+	if err != nil {
+		return c, err
+	}
+	// With two gateways, the keys of an order can meet in the cluster.
+	return c, errors.Join(c.addGateway(second), c.addGateway(second))
 }
+
+func (c *Cluster) tokensFile() string { return filepath.Join(c.options.Dir, "tokens") }
 
 func (c *Cluster) secretFile() string { return filepath.Join(c.options.Dir, "secret") }
 
@@ -167,15 +178,6 @@ func (c *Cluster) Except(n *Node) []*Node {
 // URLs returns the base URLs of the nodes' APIs, by seat.
 func (c *Cluster) URLs() []string { return c.nodes.URLs() }
 
-// Gateways returns the base URLs of all gateways.
-func (c *Cluster) Gateways() []string {
-	urls := c.nodes.Gateways()
-	if c.gateway != nil {
-		urls = append(urls, "http://"+c.gateway.addr)
-	}
-	return urls
-}
-
 // RedisAddrs returns the addresses of the nodes' Redis ports, by seat. Containers have none.
 func (c *Cluster) RedisAddrs() (addrs []string) {
 	for _, n := range c.Nodes() {
@@ -188,8 +190,11 @@ func (c *Cluster) RedisAddrs() (addrs []string) {
 
 // Start starts every node and gateway that is not running.
 func (c *Cluster) Start() error {
-	if c.gateway != nil && !c.gateway.Running() {
-		if err := c.gateway.Start(); err != nil {
+	for _, g := range c.standaloneGateways() {
+		if g.Running() {
+			continue
+		}
+		if err := g.Start(); err != nil {
 			return err
 		}
 	}
@@ -209,8 +214,11 @@ func (c *Cluster) Close() error {
 		c.saveLogs()
 		return c.project.remove()
 	}
-	if c.gateway != nil {
-		c.gateway.Kill()
+	for _, g := range c.standaloneGateways() {
+		g.Kill()
+	}
+	for _, s := range c.services {
+		s.Shop.Close()
 	}
 	for _, n := range append(c.Nodes(), c.removed...) {
 		if n != nil {
@@ -291,24 +299,34 @@ func (c *Cluster) Replace(ctx context.Context, old *Node) error {
 	if err != nil {
 		return fmt.Errorf("removing %s: %w", old.Name, err)
 	}
-	old.Kill()
-	if err := os.RemoveAll(old.Data); err != nil {
-		return err
-	}
-	added, err := c.nodes.Add(others[0].Node)
+	n, err := c.takeSeat(old, others[0])
 	if err != nil {
 		return err
+	}
+	return n.Start()
+}
+
+// takeSeat kills a node, deletes its data, and gives its seat to a new node, which will join through member. It does not
+// start the new node.
+func (c *Cluster) takeSeat(old, member *Node) (*Node, error) {
+	old.Kill()
+	if err := os.RemoveAll(old.Data); err != nil {
+		return nil, err
+	}
+	added, err := c.nodes.Add(member.Node)
+	if err != nil {
+		return nil, err
 	}
 	n, err := c.newNode(added, old.seat)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	c.nodes.Nodes = c.nodes.Nodes[:Size]
 	c.nodes.Nodes[old.seat] = added
 	c.mu.Lock()
 	c.seats[old.seat], c.removed = n, append(c.removed, old)
 	c.mu.Unlock()
-	return n.Start()
+	return n, nil
 }
 
 // WaitCancels waits until no node has to cancel a reservation whose caller received a 503.
@@ -370,12 +388,6 @@ func (c *Cluster) Charges(ctx context.Context) (*harness.Ledger, error) {
 	return harness.ReadLedger(ctx, c.provider)
 }
 
-// Shop returns the service behind the routes with guards and pays, or nil if the nodes are containers, which have no such routes.
-func (c *Cluster) Shop() *shop.Shop { return c.shop }
-
-// Billing returns the part of the service that can fail, or nil if the nodes are containers.
-func (c *Cluster) Billing() *billing.Service { return c.billing }
-
 // Failures describes the nodes that ended without a fault that explains it, and those that logged a
 // panic or a data race. It ignores nodes whose files were damaged.
 func (c *Cluster) Failures() []string {
@@ -391,8 +403,8 @@ func (c *Cluster) Failures() []string {
 			failures = append(failures, loggedFailures(n.Name, n.Log)...)
 		}
 	}
-	if c.gateway != nil {
-		failures = append(failures, loggedFailures("the gateway without a node", c.gateway.Log)...)
+	for _, g := range c.standaloneGateways() {
+		failures = append(failures, loggedFailures(g.name, g.Log)...)
 	}
 	return failures
 }

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/internal/harness"
 )
 
@@ -52,6 +53,7 @@ func NewContainers(o Options) (*Cluster, error) {
 		c.nodes.Nodes = append(c.nodes.Nodes, n)
 		c.seats[seat] = &Node{Node: n, cluster: c, seat: seat, process: &container{project: p, service: service}}
 	}
+	c.services = []*Service{{Name: onced.DefaultService, inNodes: c.nodes.Gateways()}}
 	provider, err := publish("PROVIDER")
 	if err != nil {
 		return c, err

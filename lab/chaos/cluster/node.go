@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/lab/chaos/internal/access"
 	"github.com/onced/onced/lab/faults"
 )
 
@@ -65,7 +66,12 @@ func (c *Cluster) newNode(n *harness.Node, seat int) (*Node, error) {
 	n.Env = append(node.Env(), faults.LogBytes(400_000)) // small, so that a node needs a snapshot after a few seconds
 	n.Settings = harness.Settings{
 		"cluster_secret_file": c.secretFile(), "request_timeout": requestTimeout.String(), "drain_timeout": "3s",
-		"gateway_secret_file": c.secretFile(), "gateway": c.gatewaySettings(n.Gateway), "redis_addr": n.Redis,
+		"gateway_secret_file": c.secretFile(), "gateway": c.services[0].gatewaySettings(n.Gateway), "redis_addr": n.Redis,
+	}
+	if c.options.Private {
+		n.Token = access.Operator
+		n.Settings["tokens_file"] = c.tokensFile()
+		n.Settings["no_auth"] = false
 	}
 	if c.options.Encrypt {
 		n.Settings["encryption_key_file"] = c.keyFile()

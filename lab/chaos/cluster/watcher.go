@@ -24,10 +24,11 @@ type Watcher struct {
 	stop      context.CancelFunc
 	running   sync.WaitGroup
 
-	mu       sync.Mutex
-	statuses int
-	alarms   []string
-	seen     map[string]bool // the alarms without their numbers
+	mu        sync.Mutex
+	statuses  int
+	allowsGap bool
+	alarms    []string
+	seen      map[string]bool // the alarms without their numbers
 }
 
 // Watch starts a watcher, which calls log as soon as it sees a new alarm. The caller must close it.
@@ -53,12 +54,23 @@ func (w *Watcher) add(status admin.ClusterStatus) {
 	defer w.mu.Unlock()
 	w.statuses++
 	for _, alarm := range slices.DeleteFunc(statusAlarms(status), w.incidents.justifies) {
+		if w.allowsGap && isAboutGap(alarm) {
+			continue
+		}
 		if kind := numbers.ReplaceAllString(alarm, ""); !w.seen[kind] {
 			text := fmt.Sprintf("the status of %s at %s had %q", status.NodeID, time.Now().Format("15:04:05.000"), alarm)
 			w.seen[kind], w.alarms = true, append(w.alarms, text)
 			w.log(text)
 		}
 	}
+}
+
+// AllowGap justifies the warnings about a gap from now on. That lasts beyond the gap, because a node that restarts applies
+// the end of its log again. [Cluster.WaitNoGap] verifies that the warnings end.
+func (w *Watcher) AllowGap() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.allowsGap = true
 }
 
 // Alarms describes the first occurrence of each alarm so far. It also returns how many statuses the watcher has read.

@@ -41,6 +41,9 @@ func (f Fault) kind() string {
 	return kind
 }
 
+// RestoreBackup is the name of the fault that the campaign injects itself, because it needs clients. Do not pass it to a Nemesis.
+const RestoreBackup = "restore-backup"
+
 // Faults lists all faults.
 var Faults = []Fault{
 	{"kill-leader", "the leader is killed with SIGKILL", containers, kill(leader)},
@@ -53,7 +56,7 @@ var Faults = []Fault{
 	{"freeze-leader", "the leader is paused with SIGSTOP", containers, pause(leader)},
 	{"freeze-follower", "a follower is paused with SIGSTOP", containers, pause(follower)},
 	{"freeze-followers", "both followers are paused with SIGSTOP", containers, pause(followers)},
-	{"gateway-kill", "the gateway without a node is killed with SIGKILL", 0, killGateway},
+	{"gateway-kill", "a gateway without a node is killed with SIGKILL, in each service", 0, killGateway},
 	{"restart-rolling", "all nodes are restarted, one after the other", containers | alone, restartAll},
 	{"elections", "a dozen leaders in a row are paused, then all nodes are restarted", containers | alone, elections},
 	{"lag-follower", "a follower is down until it needs a snapshot", 0, lag},
@@ -94,6 +97,7 @@ var Faults = []Fault{
 	{"damage-snapshot", "a node's snapshots are damaged while it is down", alone, damage(cluster.Snapshots)},
 	{"tamper-leader", "between rounds, the leader loses a row and gets a wrong bit in another", alone | betweenRounds, tamper(leader)},
 	{"tamper-follower", "between rounds, a follower loses a row and gets a wrong bit in another", alone | betweenRounds, tamper(follower)},
+	{RestoreBackup, "between rounds, all nodes lose their data, and a backup is restored", alone | betweenRounds, nil},
 
 	{"service-502", "the service responds with 502 before its effect", 0, breakService(billing.ErrorBefore)},
 	{"service-500", "the service responds with 500 after its effect", 0, breakService(billing.ErrorAfter)},
@@ -155,7 +159,7 @@ func kill(roles ...role) func(*injection) (effect, error) {
 }
 
 func killGateway(i *injection) (effect, error) {
-	i.cluster.KillGateway()
+	i.cluster.KillGateways()
 	return effect{text: "killed", duration: i.between(100*time.Millisecond, 3*time.Second)}, nil
 }
 

@@ -97,8 +97,8 @@ func TestNamed(t *testing.T) {
 
 func TestWithout(t *testing.T) {
 	during, between := Split(Faults)
-	others, err := Without(Faults, []string{"tamper-*"})
-	if err != nil || len(others) != len(during) || len(between) != 2 {
+	others, err := Without(Faults, []string{"tamper-*", RestoreBackup})
+	if err != nil || len(others) != len(during) || len(between) != 3 {
 		t.Errorf("%d faults remain, %d are for rounds, and %d for the time between them; error %v", len(others), len(during), len(between), err)
 	}
 	if _, err := Without(Faults, []string{"kill-n1"}); err == nil {

@@ -11,7 +11,7 @@ import (
 
 func breakService(fault billing.Fault) func(*injection) (effect, error) {
 	return func(i *injection) (effect, error) {
-		service := i.cluster.Billing()
+		service := i.cluster.Services()[0].Billing
 		service.SetFault(fault)
 		repair := func(context.Context) error {
 			service.SetFault("")
@@ -22,7 +22,7 @@ func breakService(fault billing.Fault) func(*injection) (effect, error) {
 }
 
 func restartService(i *injection) (effect, error) {
-	shop := i.cluster.Shop()
+	shop := i.cluster.Services()[0].Shop
 	shop.Close()
 	repair := func(context.Context) error { return shop.Start() }
 	return effect{text: "all routes", duration: i.between(100*time.Millisecond, 3*time.Second), repair: repair}, nil

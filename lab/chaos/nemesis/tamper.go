@@ -70,7 +70,9 @@ func tamper(r role) func(*injection) (effect, error) {
 }
 
 func clientOf(n *cluster.Node) (*client.Client, error) {
-	return client.New(client.Config{Nodes: []string{"http://" + n.API}, Tenant: tamperTenant, Timeout: 10 * time.Second})
+	return client.New(client.Config{
+		Nodes: []string{"http://" + n.API}, Token: n.Token, Tenant: tamperTenant, Timeout: 10 * time.Second,
+	})
 }
 
 // complete runs an operation through a node, and waits until that node has applied it.

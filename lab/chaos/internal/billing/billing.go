@@ -57,7 +57,8 @@ const FaultHeader = "X-Fault"
 // Bill is what the service knows about a bill.
 type Bill struct {
 	Charges int
-	Fault   Fault // that its first attempt has met
+	Fault   Fault  // that its first attempt has met
+	Receipt string // the body of the response to its payment, which differs between services
 
 	attempts int
 	running  int
@@ -67,6 +68,7 @@ type Bill struct {
 // Service handles the requests below /bills/.
 type Service struct {
 	*http.ServeMux
+	name   string
 	queue  chan struct{}
 	worker chan struct{}
 
@@ -76,10 +78,11 @@ type Service struct {
 	bills  map[string]Bill
 }
 
-// New returns a service that works.
-func New(seed uint64) *Service {
+// New returns a service that works. Its name appears in its receipts.
+func New(name string, seed uint64) *Service {
 	s := &Service{
 		ServeMux: http.NewServeMux(),
+		name:     name,
 		queue:    make(chan struct{}, queueLength),
 		worker:   make(chan struct{}, 1),
 		random:   rand.New(rand.NewPCG(seed, 0)),
@@ -105,18 +108,17 @@ func (s *Service) Fault() Fault {
 	return s.fault
 }
 
-// Bill returns the zero Bill if no attempt has arrived.
+// Bill returns a bill, which has only its receipt if no attempt has arrived.
 func (s *Service) Bill(name string) Bill {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.bills[name]
+	b := s.bills[name]
+	b.Receipt = "paid " + name + " at " + s.name
+	return b
 }
 
 // Running reports whether an attempt can still charge the bill.
 func (b Bill) Running() bool { return b.running > 0 }
-
-// Receipt returns the body of the response to a bill's payment.
-func Receipt(name string) string { return "paid " + name }
 
 // update calls change with the mutex held.
 func (s *Service) update(name string, change func(*Bill)) {
@@ -160,7 +162,7 @@ func (s *Service) servePayment(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	case http.StatusCreated:
 		w.WriteHeader(status)
-		io.WriteString(w, Receipt(name))
+		io.WriteString(w, s.Bill(name).Receipt)
 	default:
 		w.WriteHeader(status)
 	}
@@ -212,7 +214,7 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 	switch name := r.PathValue("bill"); s.status(name) {
 	case onced.OrderPaid:
 		w.Header().Set("Onced-Original-Status", "201")
-		io.WriteString(w, Receipt(name))
+		io.WriteString(w, s.Bill(name).Receipt)
 	case onced.OrderUnpaid:
 		w.Header().Set(onced.OutcomeHeader, "not-executed")
 		w.WriteHeader(http.StatusNotFound)
