@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"strconv"
 
 	"github.com/onced/onced"
@@ -24,6 +25,9 @@ func (n *node) note(label string, values ...any) {
 // all collects the results of a call.
 func all(values ...any) []any { return values }
 
+// supportedVersion matches the part of an error that changes with each new encoding.
+var supportedVersion = regexp.MustCompile(`\(supported: \d+\)`)
+
 // appendValue formats a value. It leaves out fields that are unexported or zero, so a later release can add some.
 func appendValue(b []byte, v reflect.Value) []byte {
 	switch kind := v.Kind(); {
@@ -39,7 +43,7 @@ func appendValue(b []byte, v reflect.Value) []byte {
 		b = appendQuoted(b, v.String())
 	case kind == reflect.Pointer || kind == reflect.Interface:
 		if err, ok := v.Interface().(error); ok && kind == reflect.Pointer && !v.IsNil() {
-			b = appendQuoted(b, err.Error())
+			b = appendQuoted(b, supportedVersion.ReplaceAllString(err.Error(), ""))
 			for _, known := range []error{fsm.ErrCorrupt, fsm.ErrDiverged, fsm.ErrTokensExhausted, fsm.ErrUnknownCommand} {
 				if errors.Is(err, known) {
 					b = fmt.Appendf(b, " is %q", known)

@@ -21,6 +21,11 @@ var removed = []string{
 	"docs/settings.md: Settings of a node: log_store",
 }
 
+// moved says where the reference now lists an item of the release.
+var moved = map[string]string{
+	"docs/commands.md: onced routes accept: --service": "docs/commands.md: Connection flags: --service",
+}
+
 // A place says where a line of a page is.
 type place struct {
 	chapter string // the last heading of level 2
@@ -118,7 +123,7 @@ func namesIn(line string) (names []string) {
 func TestTables(t *testing.T) {
 	old, current := itemsOf(t, testenv.Source(t, release)), itemsOf(t, workingTree)
 	for _, item := range slices.Sorted(maps.Keys(old)) {
-		if !current[item] && !slices.Contains(removed, item) {
+		if !current[item] && !current[moved[item]] && !slices.Contains(removed, item) {
 			t.Errorf("%q is gone", item)
 		}
 	}
