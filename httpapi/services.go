@@ -45,7 +45,7 @@ func (c *call) enterService(e endpoint) error {
 		return c.useService(named)
 	}
 	own := stored.ServiceName(c.caller.Tenant)
-	if named != "" && named != onced.DefaultService && named != own {
+	if !slices.Contains([]string{"", wire.AllServices, onced.DefaultService, own}, named) {
 		return onced.Problemf(onced.CodeForbidden, "the token does not belong to the service %.60q", named)
 	}
 	if slices.Contains(confinedCalls, e.name) {

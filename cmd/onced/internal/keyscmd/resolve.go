@@ -210,12 +210,19 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 	case !c.Yes && !c.DryRun && (c.JSON() || !cli.IsTerminal(a.Stdin)):
 		return cli.Refuse(errors.New("--yes: required without a terminal or with --output json; to only show the keys, use --dry-run"))
 	}
+	var saved onced.ListResult
+	if c.From != "" {
+		var err error
+		if saved, err = readList(a.Stdin, c.From); err != nil {
+			return cli.Refuse(fmt.Errorf("--from: %w", err))
+		}
+	}
 	with := c.WithService
 	if c.Key != nil {
 		with = c.WithClient
 	}
 	return with(a, func(ctx context.Context, k cli.KeyClient) error {
-		records, err := c.find(ctx, a, k)
+		records, err := c.find(ctx, a, k, saved)
 		if err != nil {
 			return err
 		}
@@ -284,8 +291,8 @@ func (c *keysResolve) leaveOutRunning(a *cli.App, records []onced.Record) []once
 	return ended
 }
 
-// find returns the selected records.
-func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (found []onced.Record, err error) {
+// find returns the selected records. saved is the list in --from.
+func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient, saved onced.ListResult) (found []onced.Record, err error) {
 	now := time.Now()
 	young := 0
 	defer func() {
@@ -303,11 +310,7 @@ func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (fo
 		}
 	}
 	if c.From != "" {
-		page, err := readList(a.Stdin, c.From)
-		if err != nil {
-			return nil, cli.Refuse(fmt.Errorf("--from: %w", err))
-		}
-		add(page)
+		add(saved)
 		return found, markNamed(ctx, k, found)
 	}
 	r := onced.ListRequest{AllTenants: c.AllTenants, State: onced.StateUnknown, Scope: c.Scope, Prefix: c.Prefix, Limit: onced.MaxListLimit}
