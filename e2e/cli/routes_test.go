@@ -106,6 +106,10 @@ func TestRestoreDescribesGap(t *testing.T) {
 func TestRoutesOfOldCluster(t *testing.T) {
 	t.Parallel()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/whoami" { // It is older than the list of routes.
+			w.Write([]byte("{}"))
+			return
+		}
 		wire.WriteProblem(w, onced.Problemf(onced.CodeInvalidRequest, "the path %s does not exist", r.URL.Path), http.StatusNotFound)
 	}))
 	defer node.Close()

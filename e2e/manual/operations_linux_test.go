@@ -39,8 +39,11 @@ func TestOperationsGuide(t *testing.T) {
 	g.moveNode()
 	g.changeRoute()
 	g.run(1, "onced token new --tenant default --role metrics", "sha256:")
-	for _, command := range []string{"onced init", "onced renew n2", "onced renew n3", "onced renew --days", "onced connect"} {
-		g.command(command) // Package setupcmd and setup_linux_test.go test these.
+	g.run(1, "onced token new --service billing", "billing/default gateway")
+	for _, command := range []string{
+		"onced init", "onced renew n2", "onced renew n3", "onced renew --days", "onced connect billing", "onced connect reminders", "onced keys erase --service",
+	} {
+		g.command(command) // Package setupcmd, setup_linux_test.go, and TestSeveralServices test these.
 	}
 	g.checkCoverage()
 }

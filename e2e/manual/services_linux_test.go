@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,7 +15,31 @@ import (
 	"github.com/onced/onced/internal/harness"
 )
 
-// TestSharedNameOfOrders starts two services that both have an order 7, and applies the cure in docs/cluster.md.
+// TestSeveralServices runs the commands of docs/cluster.md for a setup folder.
+func TestSeveralServices(t *testing.T) {
+	t.Parallel()
+	g, s := newGuide(t), newSite(t, "10.0.0.1")
+	s.startNodes(1)
+	s.connect()
+	s.want("billing", g.command("onced connect billing"))
+	s.want("reminders", g.command("onced connect reminders"))
+	s.startNodes(1)
+	call := func(folder, verb, body string) string {
+		return "source onced-setup/" + folder + "/service.env; curl -s --cacert onced-setup/ca.crt $ONCED_NODES/v1/keys/k/" + verb +
+			` -H "Authorization: Bearer $ONCED_TOKEN" -H 'Onced-Tenant: ann' --json '` + body + "'"
+	}
+	const reserve = `{"fingerprint":"f"}`
+	for _, folder := range []string{"payments", "billing"} {
+		token := regexp.MustCompile(`"token":[^,}]+`).FindString(s.want(`"reserved"`, call(folder, "reserve", reserve)))
+		s.want(`"completed"`, call(folder, "complete", "{"+token+`,"response":{"status":201,"body":"for `+folder+`"}}`))
+	}
+	s.want("for billing", call("reminders", "reserve", reserve))
+	s.want("billing/ann", g.command("onced keys erase --service")+" --yes")
+	s.want("Onced-Erased", call("reminders", "reserve", reserve))
+	s.want("for payments", call("payments", "reserve", reserve))
+}
+
+// TestSharedNameOfOrders starts two services that both have an order 7, and applies the cure in docs/upgrade.md.
 func TestSharedNameOfOrders(t *testing.T) {
 	t.Parallel()
 	g, node := newGuide(t), rig.StartNode(t, nil)
@@ -25,9 +50,9 @@ func TestSharedNameOfOrders(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { service.Close() })
-		return startService(t, node, name, service.URL(), "match: 'POST /orders/{order}/pay', "+strings.TrimSpace(pays))
+		return startService(t, node, name, service.URL(), "match: 'POST /orders/{order}/pay', "+pays)
 	}
-	cured := g.settings("pays: {name: tickets")
+	const cured = `pays: {name: tickets, order: "path:order", lookup: "GET /orders/{order}/payment"}`
 	shared := strings.Replace(cured, "name: tickets, ", "", 1)
 	shop, tickets := start("shop", shared), start("tickets", shared)
 	tickets.WaitLine(t, "share the name", "its own name")

@@ -293,9 +293,9 @@ func TestSetupProxyAndAlerts(t *testing.T) {
 	s.startNodes(1)
 	s.connect()
 	s.want("", `sed -i -e '/authorize: /d' -e 's/account: .*/account: header:X-Account/' -e 's/pays: {/&name: tickets, /' routes.yaml
-		onced connect tickets --config routes.yaml --auth-proxy 10.0.0.31 10.0.0.12
+		onced connect tickets --private --config routes.yaml --auth-proxy 10.0.0.31 10.0.0.12
 		sed -e 's/http:/h2c:/' -e '/pays:/d' routes.yaml >grpc.yaml
-		onced connect grpc --config grpc.yaml --auth-proxy 10.0.0.31 fd00::13
+		onced connect grpc --share payments --config grpc.yaml --auth-proxy 10.0.0.31 fd00::13
 		rm onced-setup/prometheus/*grpc*
 		cat onced-setup/n1/tls.{crt,key} >site.pem
 		sed -i -e '/haproxy$/d' -e 's|log /dev/log.*|maxconn 200|' -e '/log/d' -e 's|:[0-9]* ssl crt [^ ]*|10.0.0.21:8443 ssl crt site.pem|' onced-setup/*.cfg
