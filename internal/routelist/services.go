@@ -2,11 +2,12 @@ package routelist
 
 import (
 	"fmt"
-	"github.com/onced/onced"
-	"github.com/onced/onced/internal/stored"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file tells the services of a cluster apart by the routes that their gateways announce
