@@ -44,6 +44,7 @@ type keysResolve struct {
 
 	responses map[onced.ID]*onced.Response // from the report
 	sameKeys  string                       // flags for a command that the report prints
+	fromList  onced.ListResult             // the content of the --from file
 }
 
 // manyKeys are the flags of keysResolve that cannot be used with a key.
@@ -210,19 +211,19 @@ func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) erro
 	case !c.Yes && !c.DryRun && (c.JSON() || !cli.IsTerminal(a.Stdin)):
 		return cli.Refuse(errors.New("--yes: required without a terminal or with --output json; to only show the keys, use --dry-run"))
 	}
-	var saved onced.ListResult
-	if c.From != "" {
-		var err error
-		if saved, err = readList(a.Stdin, c.From); err != nil {
+	if c.From != "" { // A bad file is refused before any call to the cluster.
+		list, err := readList(a.Stdin, c.From)
+		if err != nil {
 			return cli.Refuse(fmt.Errorf("--from: %w", err))
 		}
+		c.fromList = list
 	}
 	with := c.WithService
 	if c.Key != nil {
 		with = c.WithClient
 	}
 	return with(a, func(ctx context.Context, k cli.KeyClient) error {
-		records, err := c.find(ctx, a, k, saved)
+		records, err := c.find(ctx, a, k)
 		if err != nil {
 			return err
 		}
@@ -291,8 +292,8 @@ func (c *keysResolve) leaveOutRunning(a *cli.App, records []onced.Record) []once
 	return ended
 }
 
-// find returns the selected records. saved is the list in --from.
-func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient, saved onced.ListResult) (found []onced.Record, err error) {
+// find returns the selected records.
+func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (found []onced.Record, err error) {
 	now := time.Now()
 	young := 0
 	defer func() {
@@ -310,7 +311,7 @@ func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient, sav
 		}
 	}
 	if c.From != "" {
-		add(saved)
+		add(c.fromList)
 		return found, markNamed(ctx, k, found)
 	}
 	r := onced.ListRequest{AllTenants: c.AllTenants, State: onced.StateUnknown, Scope: c.Scope, Prefix: c.Prefix, Limit: onced.MaxListLimit}

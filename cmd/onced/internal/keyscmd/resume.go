@@ -77,7 +77,7 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 
 func (c *keysResume) resumeMany(ctx context.Context, a *cli.App, k cli.KeyClient) error {
 	many := keysResolve{Scope: c.Scope, manyKeys: manyKeys{AllTenants: c.AllTenants, Route: c.Route}, ClusterFlags: c.ClusterFlags}
-	records, err := many.find(ctx, a, k, onced.ListResult{})
+	records, err := many.find(ctx, a, k)
 	if err != nil {
 		return err
 	}
