@@ -106,7 +106,7 @@ func TestRestoreDescribesGap(t *testing.T) {
 func TestRoutesOfOldCluster(t *testing.T) {
 	t.Parallel()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/whoami" { // It is older than the list of routes.
+		if r.URL.Path == "/v1/whoami" { // Nodes had this endpoint before they listed routes.
 			w.Write([]byte("{}"))
 			return
 		}

@@ -25,7 +25,7 @@ func (n *node) note(label string, values ...any) {
 // all collects the results of a call.
 func all(values ...any) []any { return values }
 
-// supportedVersion matches the part of an error that changes with each new encoding.
+// supportedVersion matches the version number in a decoding error, which rises whenever a release adds an encoding.
 var supportedVersion = regexp.MustCompile(`\(supported: \d+\)`)
 
 // appendValue formats a value. It leaves out fields that are unexported or zero, so a later release can add some.

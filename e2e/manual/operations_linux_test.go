@@ -41,7 +41,8 @@ func TestOperationsGuide(t *testing.T) {
 	g.run(1, "onced token new --tenant default --role metrics", "sha256:")
 	g.run(1, "onced token new --service billing", "billing/default gateway")
 	for _, command := range []string{
-		"onced init", "onced renew n2", "onced renew n3", "onced renew --days", "onced connect billing", "onced connect reminders", "onced keys erase --service",
+		"onced init", "onced renew n2", "onced renew n3", "onced renew --days",
+		"onced connect billing", "onced connect reminders", "onced keys erase --service",
 	} {
 		g.command(command) // Package setupcmd, setup_linux_test.go, and TestSeveralServices test these.
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/onced/onced/internal/harness"
 )
 
-// TestSeveralServices runs the commands of docs/cluster.md for a setup folder.
+// TestSeveralServices follows docs/cluster.md to connect a private service and a program that shares it.
+// It then erases an account in that service, and checks that the first service keeps its own.
 func TestSeveralServices(t *testing.T) {
 	t.Parallel()
 	g, s := newGuide(t), newSite(t, "10.0.0.1")
@@ -39,7 +40,8 @@ func TestSeveralServices(t *testing.T) {
 	s.want("for payments", call("payments", "reserve", reserve))
 }
 
-// TestSharedNameOfOrders starts two services that both have an order 7, and applies the cure in docs/upgrade.md.
+// TestSharedNameOfOrders starts two services that both have an order 7.
+// It then gives one of them its own name in pays, as docs/upgrade.md advises.
 func TestSharedNameOfOrders(t *testing.T) {
 	t.Parallel()
 	g, node := newGuide(t), rig.StartNode(t, nil)

@@ -21,7 +21,7 @@ var removed = []string{
 	"docs/settings.md: Settings of a node: log_store",
 }
 
-// moved says where the reference now lists an item of the release.
+// moved maps items of the release to their new places in the reference.
 var moved = map[string]string{
 	"docs/commands.md: onced routes accept: --service": "docs/commands.md: Connection flags: --service",
 }
