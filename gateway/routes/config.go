@@ -57,6 +57,9 @@ type Config struct {
 	// The credentials for [lookups](lookups.md#headers-of-a-lookup) that cannot use the client's headers, such as a
 	// `pays.lookup` with a full URL. Default: none.
 	ProbeHeaders map[string]string `yaml:"lookup_headers"`
+	// A file with a line such as `Authorization: Bearer TOKEN` for each header. Use it instead of `lookup_headers`, to keep
+	// secrets out of the routes. Default: none.
+	LookupHeadersFile string `yaml:"lookup_headers_file"`
 	// Where the gateway stores [large responses](#large-responses). Default: none.
 	Blobs *Blobs `yaml:"blobs"`
 	// How far back the gateway looks to detect [clients that change keys](gateway.md#clients-that-change-keys), up to

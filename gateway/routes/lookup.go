@@ -235,6 +235,21 @@ func (s *Settings) Hints() (hints []string) {
 	return hints
 }
 
+func (s *Settings) setProbeHeaders(c *checker, config Config) {
+	var err error
+	option, headers := "lookup_headers", config.ProbeHeaders
+	if config.LookupHeadersFile != "" {
+		option = "lookup_headers_file"
+		if headers != nil {
+			c.check(option, errors.New("lookup_headers is set too; set only one of them"))
+		}
+		headers, err = readHeaders(config.LookupHeadersFile)
+		c.check(option, err)
+	}
+	s.ProbeHeaders, err = s.parseProbeHeaders(headers)
+	c.check(option, err)
+}
+
 // parseProbeHeaders returns the lookup_headers option in canonical form, or nil if it is not set.
 func (s *Settings) parseProbeHeaders(headers map[string]string) (http.Header, error) {
 	if headers == nil {
