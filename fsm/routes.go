@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/routelist"
 	"github.com/onced/onced/internal/stored"
 )
@@ -31,6 +32,8 @@ const (
 	minLiveStep = 1_000
 	// idleMemory is how long an active route stays without live keys or gateways. It can still have unknown keys.
 	idleMemory = 30 * 24 * 3_600_000
+	// refusedMemory is how long a refused route stays, so that an operator can accept it although no gateway asks for it.
+	refusedMemory = 3_600_000
 	// seenKeyTime is how long a route counts as live after a node has seen one of its keys.
 	seenKeyTime = 30_000
 )
@@ -59,10 +62,12 @@ func (m Meta) RouteList() routelist.RouteList {
 type routeEditor struct {
 	routelist.RouteList // its Gap is that of Routes
 	losses              []string
+	keepsRefused        bool
 }
 
 func editRoutes(m Meta) *routeEditor {
 	e := &routeEditor{RouteList: routelist.RouteList{Now: onced.Instant(m.Clock), Checked: true, Guards: m.FeatureLevel() >= GuardLevel}}
+	e.keepsRefused = m.FeatureLevel() >= admin.ServiceLevel
 	if r := m.Routes; r != nil {
 		e.Routes, e.Gap, e.GapEnded, e.losses = slices.Clone(r.List), r.Gap, r.GapEnded, r.Losses
 	}
@@ -131,6 +136,8 @@ func (e *routeEditor) prune(idle onced.Instant) {
 		keep := onced.Instant(routelist.ClaimMemory.Milliseconds())
 		if s.Status == routelist.RouteActive {
 			keep = max(keep, idle)
+		} else if e.keepsRefused && s.RefusedAt != 0 {
+			keep = max(keep, min(idle, refusedMemory))
 		}
 		return e.Now >= max(s.LiveUntil, s.Gap.Until, s.SeenAt+keep)
 	})

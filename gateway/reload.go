@@ -35,7 +35,7 @@ func (g *Gateway) Reload(c Config) error {
 		err = tryNewKeys(g.config.Load(), cfg)
 	}
 	if err == nil {
-		err = g.checkRemoved(ctx, cfg)
+		err = g.checkRemoved(ctx, cfg, g.config.Load())
 	}
 	if err != nil {
 		return err
@@ -62,7 +62,9 @@ func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
 		return nil, fmt.Errorf("gateway: blobs: %w", err)
 	}
 	cfg.proxy, cfg.authorizer = g.newProxy(cfg), g.newAuthorizer(settings)
-	g.describeRoutes(cfg)
+	if g.Routes != nil {
+		g.describeRoutes(cfg)
+	}
 	return cfg, nil
 }
 
@@ -101,15 +103,24 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	}
 }
 
-// checkRemoved returns an error if cfg lacks a protected route that may have live keys, as after a typo in its path. Their
-// retries would run again.
-func (g *Gateway) checkRemoved(ctx context.Context, cfg *activeConfig) error {
-	for _, was := range g.config.Load().claimed {
+// removes returns the protected routes of old that cfg lacks.
+func (cfg *activeConfig) removes(old *activeConfig) []claimedRoute {
+	return slices.DeleteFunc(slices.Clone(old.claimed), func(was claimedRoute) bool {
 		overlaps := func(p *routes.Policy) bool { return p.Overlaps(was.Match) }
 		moved := func(r claimedRoute) bool { return cfg.movesGuard(r, &was.Route) } // The cluster judges that change.
-		if was.policy.Observes || slices.ContainsFunc(cfg.Policies, overlaps) || slices.ContainsFunc(cfg.claimed, moved) {
-			continue
-		}
+		return was.policy.Observes || slices.ContainsFunc(cfg.Policies, overlaps) || slices.ContainsFunc(cfg.claimed, moved)
+	})
+}
+
+// changes reports whether the cluster must judge a route of cfg before it takes the place of old.
+func (cfg *activeConfig) changes(r claimedRoute, old *activeConfig) bool {
+	return !old.used[r.digest] || cfg.losesGuardTo(r, old)
+}
+
+// checkRemoved returns an error if cfg lacks a protected route that may have live keys, as after a typo in its path. Their
+// retries would run again.
+func (g *Gateway) checkRemoved(ctx context.Context, cfg, old *activeConfig) error {
+	for _, was := range cfg.removes(old) {
 		const cure = "keep the route, or give it key: off if its retries may run again"
 		list, err := g.Routes.ListRoutes(ctx)
 		if err != nil {
@@ -132,14 +143,18 @@ type waitingReload struct {
 // switchTo activates a configuration unless it would hide live keys. The caller has the turn.
 func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 	old := g.config.Load()
-	changed := slices.DeleteFunc(slices.Clone(cfg.claimed), func(r claimedRoute) bool { return old.used[r.digest] && !cfg.losesGuardTo(r, old) })
+	changed := slices.DeleteFunc(slices.Clone(cfg.claimed), func(r claimedRoute) bool { return !cfg.changes(r, old) })
 	if len(changed) == 0 {
 		g.activate(cfg)
 		return nil
 	}
 	list, all, err := g.claimChanged(ctx, changed, cfg, old)
 	if err != nil {
-		return g.switchUnchecked(changed, cfg, old, err)
+		if err := cfg.checkAlone(changed, old, err); err != nil {
+			return fmt.Errorf("gateway: %w: reload again when it can", err)
+		}
+		g.activate(cfg)
+		return nil
 	}
 	if refused := slices.DeleteFunc(slices.Clone(all), list.Allows); len(refused) > 0 {
 		g.claims.waiting = &waitingReload{cfg, refused}
@@ -177,20 +192,19 @@ func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg,
 	return list, all, err
 }
 
-// switchUnchecked activates a configuration without the cluster, unless it identifies requests in another way. why is the
-// reason that the cluster cannot be asked.
-func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig, why error) error {
+// checkAlone returns an error if a changed route identifies requests in another way. why is the reason that the cluster
+// cannot be asked.
+func (cfg *activeConfig) checkAlone(changed []claimedRoute, old *activeConfig, why error) error {
 	for _, r := range changed {
 		for _, was := range old.claimed {
 			harmless := r.OnlyAddsGuards(&was.Route) || cfg.keepsGuardsElsewhere(r, &was.Route)
 			takesOver := r.policy.Overlaps(was.Match) || cfg.movesGuard(r, &was.Route)
 			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && takesOver && !harmless {
-				return fmt.Errorf("gateway: the route %q changes %s, and the cluster cannot say whether that hides live keys (%w): "+
-					"reload again when it can", r.Match, stored.Options(strings.Join(names, " and ")), why)
+				return fmt.Errorf("the route %q changes %s, and the cluster cannot say whether that hides live keys (%w)",
+					r.Match, stored.Options(strings.Join(names, " and ")), why)
 			}
 		}
 	}
-	g.activate(cfg)
 	return nil
 }
 

@@ -81,7 +81,7 @@ func (g *Gateway) serviceOf(cfg *activeConfig) string {
 func (g *Gateway) describeRoutes(cfg *activeConfig) {
 	cfg.digests, cfg.used = map[*routes.Policy]string{}, map[string]bool{}
 	for _, p := range cfg.Policies {
-		if p.Protected() && p.ReplacedBy() == nil && g.Routes != nil {
+		if p.Protected() && p.ReplacedBy() == nil {
 			r := cfg.Describe(p, g.serviceOf(cfg))
 			digest := r.Digest()
 			cfg.claimed = append(cfg.claimed, claimedRoute{r, digest, p})

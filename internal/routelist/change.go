@@ -176,6 +176,12 @@ func (l *RouteList) ExplainRefusal(c RouteClaim) string {
 		harmOf(&c.Route, hidden), undo)
 }
 
+// ExplainChange says why the cluster refuses a route that no gateway runs yet.
+func (l *RouteList) ExplainChange(c RouteClaim) string {
+	hidden := l.Hides(c)
+	return fmt.Sprintf("%s changes %s, which would %s", c.Title(), changesFrom(&c.Route, hidden, false), harmOf(&c.Route, hidden))
+}
+
 // harmOf says what r would do to the live keys of the hidden routes.
 func harmOf(r *Route, hidden []*RouteState) string {
 	switch harm := r.GuardHarm(hidden); {
