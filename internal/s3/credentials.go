@@ -1,7 +1,6 @@
 package s3
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log"
@@ -48,7 +47,7 @@ func (c Config) openSource() (*source, error) {
 	s := &source{}
 	switch {
 	case c.CredentialsFile != "":
-		s.name, s.file, s.profile = c.CredentialsFile, c.CredentialsFile, cmp.Or(os.Getenv("AWS_PROFILE"), "default")
+		s.name, s.file, s.profile = c.CredentialsFile, c.CredentialsFile, profileInUse()
 		if s.keys, err = readProfile(s.file, s.profile); err != nil {
 			return nil, fmt.Errorf("credentials_file: %w", err)
 		}

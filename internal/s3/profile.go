@@ -1,7 +1,9 @@
 package s3
 
 import (
+	"cmp"
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"unicode"
@@ -25,6 +27,19 @@ var (
 	// wrappedValue matches a key or a token that an editor has wrapped. The parser would ignore its rest.
 	wrappedValue = regexp.MustCompile(`(?mi)^aws_\w+ *=.*\n[a-z0-9+/]+=*$`)
 )
+
+// profileInUse returns the name of the profile that onced reads.
+func profileInUse() string { return cmp.Or(os.Getenv("AWS_PROFILE"), "default") }
+
+// CopyProfile returns a credentials file for another machine. It has only the profile in use, as the default one.
+func CopyProfile(path string) ([]byte, error) {
+	k, err := readProfile(path, profileInUse())
+	text := fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", k.id, k.secret)
+	if k.token != "" {
+		text = fmt.Appendf(text, "aws_session_token = %s\n", k.token)
+	}
+	return text, err
+}
 
 // readProfile returns the keys of a profile in a file with the format of ~/.aws/credentials. Its errors do not quote the
 // file, so they omit those of the parser.

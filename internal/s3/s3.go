@@ -51,6 +51,27 @@ func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 
 var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
 
+// bucketHost matches a host that begins with the name of a bucket, at the providers whose hosts are known.
+var bucketHost = regexp.MustCompile(
+	`^(.+)\.(s3(\.dualstack)?([.-][a-z0-9-]+)?\.(amazonaws\.com(\.cn)?|backblazeb2\.com|wasabisys\.com)|storage\.googleapis\.com|\w+\.digitaloceanspaces\.com)$`)
+
+// ParseURL returns the bucket at https://ENDPOINT/BUCKET/PREFIX or https://BUCKET.ENDPOINT/PREFIX.
+func ParseURL(address string) (Config, error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return Config{}, errors.New("it is not a URL")
+	}
+	path := strings.Trim(u.Path, "/")
+	if m := bucketHost.FindStringSubmatch(strings.ToLower(u.Hostname())); m != nil {
+		path, u.Host = strings.TrimSuffix(m[1]+"/"+path, "/"), m[2]
+	}
+	u.Path = ""
+	c := Config{Endpoint: u.String()}
+	c.Bucket, c.Prefix, _ = strings.Cut(path+"/", "/")
+	_, err = c.Check()
+	return c, err
+}
+
 // Check returns the first option that is invalid, and why. It does not read the files.
 func (c Config) Check() (option string, err error) {
 	u, err := url.Parse(c.Endpoint)

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -36,6 +37,12 @@ func (b *Bucket) Open(ctx context.Context, file string) (io.ReadCloser, int64, e
 		return nil, 0, fmt.Errorf("opening %s%s: %w", b, file, b.client.Explain(err))
 	}
 	return content, info.Size, nil
+}
+
+// Try returns the error with which the store refuses to list the folder, or the reason why it does not respond.
+func (b *Bucket) Try(ctx context.Context) (responds bool, _ error) {
+	_, err := b.list(ctx)
+	return err == nil || errors.As(err, new(minio.ErrorResponse)), err
 }
 
 func (b *Bucket) list(ctx context.Context) (files []string, err error) {
