@@ -122,7 +122,9 @@ func (g *standaloneGateway) rejectOtherClusters(next http.Handler) http.Handler 
 		if cluster != "" {
 			w.Header().Set(wire.ClusterHeader, cluster)
 		}
-		if named == "" || cluster == "" || named == cluster {
+		// Only an operator can give a gateway the ID of a restored cluster, so its load balancer can get that ID later.
+		restored := g.settings.ClusterID != "" && (wire.Descends(cluster, named) || wire.SameParent(cluster, named))
+		if named == "" || cluster == "" || named == cluster || restored {
 			next.ServeHTTP(w, r)
 			return
 		}
