@@ -33,9 +33,11 @@ type commands struct {
 
 	Init      setupcmd.Init      `cmd:"" group:"Set up production" help:"Create a cluster, and write a folder for each node. Run it once, on the first node."`
 	Install   setupcmd.Install   `cmd:"" group:"Set up production" help:"Install a node's or a service's folder on this machine, and start or reload its unit."`
-	Connect   setupcmd.Connect   `cmd:"" group:"Set up production" help:"Write the folder for a new service, and HAProxy's file."`
-	Reconnect setupcmd.Reconnect `cmd:"" group:"Set up production" help:"Update a service's folder after a restore, or after the nodes have changed."`
-	Renew     setupcmd.Renew     `cmd:"" group:"Set up production" help:"Renew the nodes' certificates, or write the folder for another machine."`
+	Deploy    setupcmd.Deploy    `cmd:"" group:"Set up production" help:"Install the folders on their machines, over SSH."`
+	Connect   setupcmd.Connect   `cmd:"" group:"Set up production" help:"Write the folder for a service, and HAProxy's file. Run it again to change the routes or the machines."`
+	Reconnect setupcmd.Reconnect `cmd:"" group:"Set up production" help:"Update the services' folders after a restore, or after the nodes have changed."`
+	Retire    setupcmd.Retire    `cmd:"" group:"Set up production" help:"Revoke the tokens of a service, and move its folder aside."`
+	Renew     setupcmd.Renew     `cmd:"" group:"Set up production" help:"Renew the nodes' certificates or their encryption key, or write the folder for another machine."`
 
 	Status   statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Doctor   doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`

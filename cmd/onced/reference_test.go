@@ -54,7 +54,7 @@ type manual struct {
 // guides contains the page that explains when and how to use a command.
 var guides = map[string]string{
 	"init": "production.md", "connect": "production.md#connect-your-service", "reconnect": "production.md#restore-a-backup",
-	"renew": "production.md#renew-the-certificates",
+	"renew": "production.md#renew-the-certificates", "retire": "production.md#change-a-service",
 	"serve": "cluster.md", "gateway": "gateway.md", "verify": "rollout.md", "token": "security.md#api-tokens",
 	"status": "cluster.md", "doctor": "cluster.md", "routes": "changes.md",
 	"gap": "changes.md#gaps", "members": "cluster.md#add-a-node", "move": "cluster.md#move-nodes", "upgrade": "upgrade.md", "migrate": "upgrade-old.md#from-010",

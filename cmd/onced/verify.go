@@ -64,14 +64,17 @@ func (c *verifyCommand) Run(a *cli.App) error {
 		report.add(verify.Check{Name: "routes", Level: verify.Skipped, Summary: "the file has no gateway block; the names and types of its settings are valid"})
 		return report.end()
 	}
-	if err != nil {
+	var notes []verify.Check
+	if errors.Is(err, config.ErrLacksFile) && c.URL == "" { // Secrets stay out of Git.
+		notes = append(notes, verify.Check{Name: "files", Level: verify.Note, Summary: "not checked, because " + err.Error()})
+	} else if err != nil {
 		return cli.Refuse(err)
 	}
 	if c.URL == "" {
 		if len(c.Header)+len(c.OtherAccount)+len(c.Data)+len(c.Order) > 0 || c.JSON+c.OtherURL != "" {
 			return cli.Refuse(errors.New("the sample request has no URL; add one at the gateway, such as http://127.0.0.1:8080/charge"))
 		}
-		return report.printFile(file.Check())
+		return report.printFile(append(notes, file.Check()...))
 	}
 	plan, err := c.plan(file)
 	if err != nil {

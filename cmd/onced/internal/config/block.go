@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/onced/onced/gateway/routes"
@@ -14,6 +15,10 @@ var standaloneSettings = []string{"nodes", "ca", "token", "token_file"}
 
 // ErrNoBlock is the error of CheckBlock for a file whose other settings have valid names and types.
 var ErrNoBlock = errors.New("has no gateway block")
+
+// ErrLacksFile is the error of CheckBlock for a file that has nothing but a valid block, as in Git, if a file that the block
+// names is missing. CheckBlock then also returns the block.
+var ErrLacksFile = errors.New("a file is missing")
 
 // CheckBlock returns the gateway block in the file of a node or a gateway, as written and compiled without a secret.
 // Its errors name the line. Of the other settings, it checks only the names and types, so that secrets and the
@@ -50,12 +55,11 @@ func CheckBlock(path string) (*routes.Config, *routes.Settings, error) {
 		block.TLSCert, block.TLSKey = "", ""
 	}
 	settings, err := routes.Compile(*block, nil)
+	if errors.Is(err, fs.ErrNotExist) && len(anything.Settings) == 1 {
+		missing := fmt.Errorf("%w: %w", ErrLacksFile, err)
+		if settings, err = routes.Compile(block.WithoutFiles(), nil); err == nil {
+			return block, settings, missing
+		}
+	}
 	return block, settings, file.locate(disk.Explain(err))
-}
-
-// CheckNames checks only the names and types of the settings in a node's file.
-func CheckNames(path string) error {
-	var s Serve
-	_, err := merge(path, &s, s, func(string) bool { return false })
-	return err
 }

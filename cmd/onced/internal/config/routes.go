@@ -32,9 +32,12 @@ func ReadRouteFile(path string) (*RouteFile, error) {
 	if g == nil {
 		return nil, errors.New("--config: set it to the file with the gateway block")
 	}
-	g.TLSCert, g.TLSKey, g.UpstreamCA, g.ProbeHeaders = "", "", "", nil
+	g.ProbeHeaders = nil
 	return &RouteFile{path, *g, file.GatewaySecretFile, file.ClusterSecretFile}, nil
 }
+
+// Block returns the gateway block, without the values of lookup_headers.
+func (f *RouteFile) Block() routes.Config { return f.gateway }
 
 // HasOwnSecret reports whether the file sets gateway_secret_file.
 func (f *RouteFile) HasOwnSecret() bool { return f.gatewaySecret != "" }
@@ -52,7 +55,7 @@ func (f *RouteFile) TenantSecret(copyFile string) (usertext.Secret, error) {
 
 // Compile returns the account and the routes for a secret, which can be nil.
 func (f *RouteFile) Compile(secret []byte) (*routes.Settings, error) {
-	settings, err := routes.Compile(f.gateway, secret)
+	settings, err := routes.Compile(f.gateway.WithoutFiles(), secret)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.path, err)
 	}

@@ -9,7 +9,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -46,7 +45,9 @@ func newMachine(t *testing.T) machine {
 }
 
 const (
-	initCluster    = "init --root ROOT --setup ROOT/setup --service payments NET1 NET2 NET3"
+	initNodes      = "init --root ROOT --setup ROOT/setup --service payments NET1 NET2 NET3"
+	backups        = " --backup-dir ROOT/var/backups/onced"
+	initCluster    = initNodes + backups
 	connectGateway = "connect payments --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.1 10.0.1.2"
 )
 
@@ -66,6 +67,8 @@ func (m machine) run(command string) (string, error) {
 		Connect   Connect      `cmd:""`
 		Reconnect Reconnect    `cmd:""`
 		Renew     Renew        `cmd:""`
+		Retire    Retire       `cmd:""`
+		Deploy    Deploy       `cmd:""`
 		Replace   ReplaceToken `cmd:""`
 	}
 	args := strings.Fields(strings.NewReplacer("ROOT", m.root, "NET", m.network).Replace(command))
@@ -153,7 +156,7 @@ func (m machine) want(path string, texts ...string) {
 }
 
 func (m machine) clusterID() string {
-	return valueOf([]byte(m.read("setup/n1/onced.yaml")), "cluster_id")
+	return settingOf([]byte(m.read("setup/n1/onced.yaml")), "cluster_id")
 }
 
 // otherCluster writes the setup folder "other" for the same machines, as if init had run while they were empty.
@@ -170,10 +173,14 @@ func (m machine) otherCluster() {
 
 func TestSecretsGoOnlyWhereNeeded(t *testing.T) {
 	m := newMachine(t)
-	m.write("aws", "[default]\naws_secret_access_key = bucket-secret\n")
-	m.must(initCluster + " --encrypt --backup-bucket https://s3.example.com/backups/onced --backup-credentials ROOT/aws")
+	m.write("aws", awsProfiles)
+	store := newStore(t)
+	m.must(initNodes + " --backup-bucket " + store + "/backups/onced --backup-credentials ROOT/aws")
 	m.must(connectGateway)
-	m.want("setup/n2/onced.yaml", `endpoint: "https://s3.example.com"`, `bucket: "backups"`, `prefix: "onced/"`, "encryption_key_file: ")
+	m.want("setup/n2/onced.yaml", `endpoint: "`+store+`"`, `bucket: "backups"`, `prefix: "onced/"`, "encryption_key_file: ")
+	if got := m.read("setup/n3/s3-credentials"); got != "[default]\naws_access_key_id = bucket-id\naws_secret_access_key = bucket-secret\n" {
+		t.Errorf("the nodes get the credentials\n%s", got)
+	}
 	for file, want := range map[string]string{
 		"ca.key": "ca.key", "operator-token": "operator-token", "n1/tls.key": "n1/tls.key",
 		"n1/secret":               "n1/secret n2/secret n3/secret",
@@ -203,19 +210,19 @@ func TestSecretsGoOnlyWhereNeeded(t *testing.T) {
 func TestInitRefusesBadInput(t *testing.T) {
 	m := newMachine(t)
 	for args, want := range map[string]string{
-		"NET1 NET2":                    "name one, three, or five",
-		"NET1,NET2,NET3":               "separate machines by spaces",
-		"NET1 NET2 NET2":               "each node needs its own machine",
-		"NET1:8481":                    "leave out scheme and port",
-		"10.0.0":                       "is not the IP address",
-		"0.0.0.0":                      "is not the IP address",
-		"192.0.2.1 NET2 NET3":          "is not an address of this machine",
-		"NET1 --instance 10":           "out of range",
-		"NET1 --service ../x":          "is not the name of a service",
-		"NET1 --service n2":            "uses names like n2 itself",
-		"NET1 --backup-bucket https:/": "must be used together",
+		"NET1 NET2":                     "name one, three, or five",
+		"NET1,NET2,NET3":                "separate machines by spaces",
+		"NET1 NET2 NET2":                "each node needs its own machine",
+		"NET1:8481":                     "leave out scheme and port",
+		"10.0.0":                        "is not the IP address",
+		"0.0.0.0":                       "is not the IP address",
+		"192.0.2.1 NET2 NET3":           "is not an address of this machine",
+		"NET1 --instance 10":            "out of range",
+		"NET1 --service ../x" + backups: "is not the name of a service",
+		"NET1 --service n2" + backups:   "uses names like n2 itself",
+		"NET1 --backup-bucket https:/":  "must be used together",
 		"NET1 --backup-bucket s3://b --backup-credentials ROOT/routes.yaml": "expected https://ENDPOINT/BUCKET",
-		"NET1 --certificates-only --encrypt":                                "writes no settings",
+		"NET1 --certificates-only" + backups:                                "writes no settings",
 	} {
 		m.refuses("init --root ROOT --setup ROOT/setup "+args, want)
 	}
@@ -241,11 +248,11 @@ func TestInitRunsOnce(t *testing.T) {
 func TestSecondCluster(t *testing.T) {
 	m := installed(t)
 	first := m.all()
-	m.must("init --instance 2 --root ROOT --setup ROOT/second --service payments NET1 NET2 NET3")
+	m.must("init --instance 2 --root ROOT --setup ROOT/second --backup-dir ROOT/var/backups/onced-2 --service payments NET1 NET2 NET3")
 	m.must(strings.Replace(connectGateway, "ROOT/setup", "ROOT/second", 1))
-	m.write("second/n1/encryption-keys", "left over from a copy of the first cluster's folder")
+	m.write("second/n1/s3-credentials", "left over from a copy of the first cluster's folder")
 	m.must("install ROOT/second/n1")
-	if exists(m.root + "/etc/onced-2/encryption-keys") {
+	if exists(m.root + "/etc/onced-2/s3-credentials") {
 		t.Error("installed a file that the settings do not mention")
 	}
 	m.must("install ROOT/second/payments")
@@ -264,10 +271,14 @@ func TestConnect(t *testing.T) {
 	m := installed(t)
 	m.want("setup/payments/gateway.yaml", "  service: payments\n", "# the service\n")
 	const tickets = "connect tickets --private --setup ROOT/setup --config ROOT/routes.yaml 10.0.1.11"
-	m.refuses(connectGateway, "payments is already connected")
 	m.must("connect jobs --share payments --setup ROOT/setup")
-	m.refuses("connect jobs --setup ROOT/setup", "jobs is already connected")
-	m.refuses("connect tickets --setup ROOT/setup 10.0.1.1", "needs both --config and the addresses")
+	before := m.all()
+	m.must(connectGateway)
+	m.must("connect jobs --setup ROOT/setup")
+	if !maps.Equal(before, m.all()) {
+		t.Error("repeating the commands has changed files")
+	}
+	m.refuses("connect tickets --private --setup ROOT/setup --config ROOT/routes.yaml", "needs the address of at least one machine")
 	m.refuses("connect tickets --setup ROOT", "is not a folder that onced init has written")
 	m.refuses(tickets+" --auth-proxy 10.0.3.1", "only with account: header:NAME")
 	m.edit("routes.yaml", "authorization", "header:X-Account")
@@ -309,15 +320,11 @@ func TestServicesShareAMachine(t *testing.T) {
 	m.refuses("install ROOT/setup/tickets", "connect tickets with --instance 2;")
 
 	// The cluster does not respond, so the service could be live, with routes that routes.yaml lacks.
-	m.refuses(tickets+"10.0.1.3 --instance 2", "If it has never run, see docs/cluster.md#start-over")
-	m.refuses("connect tickets --setup ROOT/setup --instance 2", "tickets is already connected")
+	m.refuses("connect tickets --setup ROOT/setup --instance 2", "If it has never run, see docs/cluster.md#start-over")
 	m.write("seats.yaml", strings.Replace(routesFile, "pays: {", "pays: {name: seats, ", 1))
 	m.must("connect seats --private --setup ROOT/setup --config ROOT/seats.yaml 10.0.1.4")
 	m.want("setup/seats-haproxy.cfg", "bind :8445 ")
-	m.remove("setup/tickets")
-	for _, file := range []string{"setup/n1/tokens", "setup/n2/tokens", "setup/n3/tokens"} {
-		m.write(file, regexp.MustCompile(`.* tickets private\n`).ReplaceAllString(m.read(file), ""))
-	}
+	m.must("retire tickets --setup ROOT/setup")
 	m.must(tickets + "10.0.1.3 --instance 2")
 	m.want("setup/tickets-haproxy.cfg", "bind :8446 ", "10.0.1.3:8090")
 	m.must("install ROOT/setup/tickets")
@@ -406,12 +413,13 @@ func TestInstallRefusesMistakes(t *testing.T) {
 	m.edit("setup/payments/gateway.yaml", "account: authorization", "account: jwt:sub\n  jwt_audience: shop\n  jwt_secret_file: "+m.root+"/etc/onced/jwt")
 	m.refuses("install ROOT/setup/payments", "jwt_secret_file")
 	m.write("setup/payments/jwt", strings.Repeat("0123456789abcdef", 4))
-	m.must("install ROOT/setup/payments")
+	m.refuses("install ROOT/setup/payments", "add --force if the route has never run")
+	m.must("install ROOT/setup/payments --force")
 	m.want("etc/onced/jwt", "0123")
 }
 
 func TestRenew(t *testing.T) {
-	for _, init := range []string{"--root ROOT", "--certificates-only"} {
+	for _, init := range []string{"--root ROOT" + backups, "--certificates-only"} {
 		m := newMachine(t)
 		m.must("init --setup ROOT/setup NET1 " + init)
 		before := m.all()
@@ -421,7 +429,7 @@ func TestRenew(t *testing.T) {
 		m.refuses("renew --setup ROOT/setup --days 99999", "the authority expires earlier")
 		m.must("renew --setup ROOT/setup n2=fd00::2 n3=n3.example.com")
 		for path, content := range before {
-			renewed := slices.Contains([]string{"tls.crt", "tls.key", nodeFile, "env", "onced-nodes.json"}, filepath.Base(path))
+			renewed := slices.Contains([]string{"tls.crt", "tls.key", revisionsFile, nodeFile, "env", "onced-nodes.json"}, filepath.Base(path))
 			if changed := m.read(path) != content; changed != renewed {
 				t.Errorf("%s: changed is %t, want %t", path, changed, renewed)
 			}

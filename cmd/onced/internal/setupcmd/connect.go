@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -19,115 +18,128 @@ import (
 // Connect is the command onced connect.
 type Connect struct {
 	Service string   `arg:"" help:"Name of the service."`
-	Address []string `arg:"" optional:"" help:"IP address or host name of each machine that runs the service and a gateway."`
+	Address []string `arg:"" optional:"" help:"IP address or host name of each machine to add to the service."`
 
+	Remove    []string `env:"-" placeholder:"ADDRESS,..." help:"Machines to remove from the service."`
 	Private   bool     `xor:"keys" env:"-" help:"Give the service its own keys and orders. A further service needs this flag or --share."`
 	Share     string   `xor:"keys" env:"-" placeholder:"NAME" help:"Use the keys and orders of this service. Programs that pay or ship the same orders must share."`
 	Config    string   `env:"-" placeholder:"FILE" help:"File with the gateway block, which names the routes and the account's source. Without it, the service uses only a library."`
 	AuthProxy []string `placeholder:"IP,..." help:"Addresses or networks of the proxy that sets the header of 'account: header:NAME'. HAProxy removes that header from all other requests."`
 	Instance  int      `placeholder:"N" help:"Number that selects the directory, user, and ports, if services share machines (the cluster's)."`
+	Force     bool     `env:"-" help:"Replace routes that may have been edited in the service's folder."`
 	SetupFlag
 }
 
-// Run writes the folder of a new service. If the service exists and has no gateway, Run can add one or change the instance.
+// Run writes the folder of a new service, or changes the routes, the machines, or the instance of an existing one.
 func (c *Connect) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
+	if err == nil {
+		err = checkServiceName(c.Service, exists(s.path(c.Service, serviceFile)))
+	}
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	isNew := !exists(s.path(c.Service))
-	f, err := c.files(a.Ctx, s, isNew)
-	if err != nil {
+	d := draft{setup: s, files: files{}, isNew: !exists(s.path(c.Service))}
+	if err := c.fill(a.Ctx, &d); err != nil {
 		return cli.Refuse(err)
 	}
-	port := s.sitePort()
-	if err := f.write(s.dir); err != nil {
+	for name, content := range d.service.files {
+		d.files[c.Service+"/"+name] = content
+	}
+	oldProxy, _ := readFile(s.path(haproxyFile(c.Service)))
+	if err := s.save(d.files, "connect "+c.Service); err != nil {
 		return err
 	}
+	deploy := "deploy " + c.Service
+	if d.isNew {
+		deploy = "deploy nodes " + c.Service
+	}
+	proxy, l := d.files[haproxyFile(c.Service)], d.service.layout
 	_, err = a.Stdout.Write(render("connect.txt", values{
-		"Dir": s.dir, "Service": c.Service, "New": isNew || c.Config == "", "Folders": s.folders(), "Gateway": c.Config != "", "Port": port,
-		"Machines": strings.Join(c.Address, ", "), "Header": len(c.AuthProxy) > 0, "Private": c.Private, "Share": c.Share,
+		"Dir": s.dir, "Service": c.Service, "Private": c.Private, "Share": c.Share, "Deploy": s.command(deploy), "Gateway": proxy != nil,
+		"Machines": strings.Join(d.Machines, ", "), "Removed": strings.Join(c.Remove, ", "), "Header": len(c.AuthProxy) > 0,
+		"Proxy": !bytes.Equal(proxy, oldProxy), "Port": portOf(proxy), "Layout": l, "Unit": l.numbered(gatewayProgram, "@"),
 	}))
 	return err
+}
+
+// draft is what connect is about to write.
+type draft struct {
+	*setup
+	connection
+	isNew   bool
+	service folder
+	files   files // outside of the service's folder
+	table   *tokens.Table
+	tenant  string // of the service's token
 }
 
 // alreadyConnected is the advice for a service that has keys.
 const alreadyConnected = "a new secret or tenant would hide its keys from retries. After a restore, use onced reconnect"
 
-// files returns the files that change.
-func (c *Connect) files(ctx context.Context, s *setup, isNew bool) (files, error) {
-	routes := s.routes(ctx)
-	if err := c.check(s, routes, isNew); err != nil {
-		return nil, err
-	}
-	f, nodeFiles := files{}, files{}
-	table, err := s.readTokens(nodeFiles)
-	if err != nil {
-		return nil, err
-	}
-	l := layout{s.layout.root, cmp.Or(c.Instance, s.layout.instance)}
-	if err := checkInstance(l.instance); err != nil {
-		return nil, err
-	}
-	var variables []byte
-	var credential tokens.Credential
-	if isNew {
-		ca, err := readFile(s.path("ca.crt"))
-		if err == nil {
-			credential, err = c.credential(s, table.Credentials(), routes)
-		}
-		if err != nil {
-			return nil, err
-		}
-		f = nodeFiles
-		s.addService(f, credential, l, ca)
-		variables = f[c.Service+"/"+serviceFile]
-	} else {
-		existing, err := readFolder(s.path(c.Service))
-		if err != nil {
-			return nil, err
-		}
-		if existing.clusterID != s.clusterID {
-			return nil, fmt.Errorf("%s is for cluster %s; run onced reconnect first", s.path(c.Service), existing.clusterID)
-		}
-		if c.Instance == 0 {
-			l = existing.layout
-		}
-		variables = bytes.ReplaceAll(existing.files[serviceFile], []byte(existing.layout.SettingsDir()+"/"), []byte(l.SettingsDir()+"/"))
-		f[c.Service+"/"+serviceFile] = variables
-		credential.Tenant = s.tenantOf(c.Service, table)
-	}
-	if c.Config == "" {
-		return f, nil
-	}
-	f[c.Service+"/gateway-token"] = []byte(valueOf(variables, "ONCED_TOKEN") + "\n")
-	return f, c.addGateway(f, s, l, credential.Tenant, table)
-}
-
-// check returns an error unless the arguments fit together, and the service lacks what they would create.
-func (c *Connect) check(s *setup, routes []routelist.RouteState, isNew bool) error {
-	if err := checkServiceName(c.Service); err != nil {
+// fill applies the arguments to d.
+func (c *Connect) fill(ctx context.Context, d *draft) (err error) {
+	nodeFiles := files{}
+	if d.table, err = d.readTokens(nodeFiles); err != nil {
 		return err
 	}
-	dir := s.path(c.Service)
-	hasGateway := exists(dir+"/"+gatewayFile) || exists(dir+"/"+secretFile)
-	if hasGateway {
-		return fmt.Errorf("%s is already connected, and %s. To change a route, edit %s/%s, and install the folder again. "+
-			"If it has never run, see docs/cluster.md#start-over", c.Service, alreadyConnected, dir, gatewayFile)
+	if !d.isNew {
+		if d.service, d.connection, err = d.readService(c.Service); err != nil {
+			return err
+		}
 	}
-	if (c.Config == "") != (len(c.Address) == 0) {
-		return errors.New("a gateway needs both --config and the addresses of the service's machines, and a library needs neither")
-	}
-	if !isNew && (c.Private || c.Share != "") {
-		return fmt.Errorf("%s is already connected, and keeps its keys; repeat the command without --private or --share", c.Service)
-	}
-	if !isNew && c.Config == "" && c.Instance == 0 {
-		return fmt.Errorf("%s is already connected, and %s is ready for a library; to add a gateway, set --config", c.Service, dir)
+	var routes []routelist.RouteState
+	if d.service.files[secretFile] == nil {
+		routes = d.routes(ctx)
 	}
 	if slices.ContainsFunc(routes, func(r routelist.RouteState) bool { return r.Service == c.Service }) {
 		return fmt.Errorf("the cluster already has routes of %s, and %s with the current setup folder", c.Service, alreadyConnected)
 	}
+	if d.isNew {
+		err = c.addService(d, nodeFiles, routes)
+	} else {
+		err = c.keepService(d)
+	}
+	if err = cmp.Or(err, d.change(c.Address, c.Remove)); err != nil {
+		return err
+	}
+	if c.Config != "" || d.service.files[gatewayFile] != nil {
+		err = c.addGateway(ctx, d)
+	}
+	d.service.files[connectionFile] = d.connection.bytes()
+	return err
+}
+
+// addService gives d a new service, whose token goes into nodeFiles. routes are those of the cluster.
+func (c *Connect) addService(d *draft, nodeFiles files, routes []routelist.RouteState) error {
+	l := layout{d.layout.root, cmp.Or(c.Instance, d.layout.instance)}
+	ca, err := readFile(d.path("ca.crt"))
+	if err = cmp.Or(err, checkInstance(l.instance)); err != nil {
+		return err
+	}
+	credential, err := c.credential(d.setup, d.table.Credentials(), routes)
+	if err != nil {
+		return err
+	}
+	d.files, d.tenant = nodeFiles, credential.Tenant
+	d.service = folder{files: d.newService(nodeFiles, credential, l, ca), layout: l, service: c.Service}
 	return nil
+}
+
+// keepService prepares d for a change of an existing service.
+func (c *Connect) keepService(d *draft) error {
+	old := d.service.layout
+	l := layout{old.root, cmp.Or(c.Instance, old.instance)}
+	switch {
+	case c.Private || c.Share != "":
+		return fmt.Errorf("%s is already connected, and keeps its keys; repeat the command without --private or --share", c.Service)
+	case l != old && d.service.files[gatewayFile] != nil:
+		return fmt.Errorf("--instance: %s already has gateways, which keep theirs. If it has never run, see docs/cluster.md#start-over", c.Service)
+	}
+	variables := d.service.files[serviceFile]
+	d.service.files[serviceFile] = bytes.ReplaceAll(variables, []byte(old.SettingsDir()+"/"), []byte(l.SettingsDir()+"/"))
+	d.service.layout, d.tenant = l, d.tenantOf(c.Service, d.table)
+	return checkInstance(l.instance)
 }
 
 // routes returns those that the cluster knows, even if an older copy of the setup folder lacks their service. It returns
@@ -148,11 +160,12 @@ var (
 )
 
 // checkServiceName returns an error unless the name suits a folder, a token, a tenant, and HAProxy.
-func checkServiceName(name string) error {
+func checkServiceName(name string, exists bool) error {
 	if !serviceName.MatchString(name) {
 		return fmt.Errorf("%.80q is not the name of a service; use a letter, and then up to 39 letters, digits, - and _", name)
 	}
-	if likeNode.MatchString(name) || slices.Contains([]string{"env", "operator", "operator-token", "prometheus"}, name) {
+	isReserved := likeNode.MatchString(name) || slices.Contains([]string{"env", "operator", "operator-token", "prometheus", allNodes, retiredDir}, name)
+	if isReserved && !exists {
 		return fmt.Errorf("the setup folder uses names like %s itself; choose another for the service", name)
 	}
 	return nil
@@ -185,9 +198,8 @@ func (s *setup) addToken(f files, c tokens.Credential) []byte {
 	return []byte(token + "\n")
 }
 
-// addService adds the files that a library needs to f. The service has the name of its credential.
-func (s *setup) addService(f files, c tokens.Credential, l layout, ca []byte) {
+// newService adds a token to f, and returns the folder of its service, as a library needs it.
+func (s *setup) newService(f files, c tokens.Credential, l layout, ca []byte) files {
 	token := bytes.TrimSpace(s.addToken(f, c))
-	f[c.Name+"/"+serviceFile] = s.forCaller(render(serviceFile, values{"Service": c.Name, "Layout": l, "Token": string(token)}))
-	f[c.Name+"/ca.crt"] = ca
+	return files{"ca.crt": ca, serviceFile: s.forCaller(render(serviceFile, values{"Service": c.Name, "Layout": l, "Token": string(token)}))}
 }

@@ -24,6 +24,7 @@ const (
 	serviceFile = "service.env"
 	gatewayFile = "gateway.yaml"
 	secretFile  = "gateway-secret"
+	keysFile    = "encryption-keys"
 )
 
 // serviceFiles names the content of a service's folder for people.
@@ -59,7 +60,7 @@ func readFiles(dir string) (files, error) {
 
 // readFile reads the files that the commands edit as text. It returns all others byte for byte, because decoding could change a secret.
 func readFile(path string) ([]byte, error) {
-	if isSettings(path) || slices.Contains([]string{addressFile, "tokens"}, filepath.Base(path)) {
+	if isSettings(path) || slices.Contains([]string{addressFile, revisionsFile, "tokens"}, filepath.Base(path)) || filepath.Ext(path) == ".cfg" {
 		return usertext.Read(path)
 	}
 	return usertext.ReadBytes(path, usertext.MaxSize)

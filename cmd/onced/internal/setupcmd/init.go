@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -21,14 +20,13 @@ import (
 type Init struct {
 	Address []string `arg:"" sep:"none" help:"IP address or host name of each node's machine, beginning with this one."`
 
-	Service           string `env:"-" placeholder:"NAME" help:"Create the API token of the first service, so that connecting it does not change the nodes."`
-	Encrypt           bool   `help:"Encrypt the data directories and the backups."`
-	BackupBucket      string `and:"bucket" placeholder:"URL" help:"Save backups in https://ENDPOINT/BUCKET instead of '/var/backups/onced'."`
-	BackupCredentials string `and:"bucket" placeholder:"FILE" help:"The bucket's keys, in the format of '~/.aws/credentials'."`
-	Instance          int    `default:"1" placeholder:"N" help:"Number of the cluster on these machines, which selects its user, directories, and ports (${default})."`
-	Root              string `placeholder:"DIR" help:"Keep each machine's files below this directory, to run without sudo and systemd."`
-	CertificatesOnly  bool   `help:"Write only an authority and certificates, for a cluster that exists."`
-	Setup             string `env:"-" placeholder:"DIR" help:"The setup folder to create (onced-setup)."`
+	Service string `env:"-" placeholder:"NAME" help:"Create the API token of the first service, so that connecting it does not change the nodes."`
+	BackupFlags
+	Encrypt          bool   `default:"true" negatable:"" help:"Encrypt the data directories and the backups (on)."`
+	Instance         int    `default:"1" placeholder:"N" help:"Number of the cluster on these machines, which selects its user, directories, and ports (${default})."`
+	Root             string `placeholder:"DIR" help:"Keep each machine's files below this directory, to run without sudo and systemd."`
+	CertificatesOnly bool   `help:"Write only an authority and certificates, for a cluster that exists."`
+	Setup            string `env:"-" placeholder:"DIR" help:"The setup folder to create (onced-setup)."`
 }
 
 // Run writes the setup folder, and then creates the cluster in this machine's data directory.
@@ -37,14 +35,14 @@ func (c *Init) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	f, err := c.files(s)
-	if err != nil {
-		return cli.Refuse(err)
-	}
 	if s.clusterID != "" {
-		if err := s.checkNewCluster(); err != nil {
+		if err := s.checkNewCluster(c.BackupDir); err != nil {
 			return cli.Refuse(err)
 		}
+	}
+	f, err := c.files(a, s)
+	if err != nil {
+		return cli.Refuse(err)
 	}
 	if err := os.Mkdir(s.dir, 0o700); errors.Is(err, os.ErrExist) {
 		return cli.Refuse(fmt.Errorf("%s exists, and can hold the secrets of a cluster; set --setup to another name", s.dir))
@@ -55,7 +53,7 @@ func (c *Init) Run(a *cli.App) error {
 		return errors.Join(err, os.RemoveAll(s.dir))
 	}
 	_, err = a.Stdout.Write(render("init.txt", values{
-		"Dir": s.dir, "ID": s.clusterID, "Folders": s.folders(), "Layout": s.layout, "Bucket": c.BackupBucket, "Encrypt": c.Encrypt,
+		"Dir": s.dir, "ID": s.clusterID, "Folders": s.folders(), "Backups": c.BackupDir, "Encrypt": c.Encrypt,
 	}))
 	return err
 }
@@ -78,7 +76,7 @@ func (c *Init) newSetup() (*setup, error) {
 		}
 	}
 	if c.CertificatesOnly {
-		if c.Encrypt || c.Service+c.BackupBucket != "" {
+		if c.Service+c.BackupDir+c.BackupBucket != "" {
 			return nil, errors.New("--certificates-only: it writes no settings, so leave out the flags for them")
 		}
 		return s, nil
@@ -91,14 +89,14 @@ func (c *Init) newSetup() (*setup, error) {
 }
 
 // files returns the content of the setup folder.
-func (c *Init) files(s *setup) (files, error) {
+func (c *Init) files(a *cli.App, s *setup) (files, error) {
 	f := files{}
 	ca, err := newAuthority(f)
 	if err != nil {
 		return nil, err
 	}
 	if s.clusterID != "" {
-		if err := c.addCluster(f, s); err != nil {
+		if err := c.addCluster(a, f, s); err != nil {
 			return nil, err
 		}
 	}
@@ -106,21 +104,21 @@ func (c *Init) files(s *setup) (files, error) {
 }
 
 // addCluster adds the secrets and the settings to f.
-func (c *Init) addCluster(f files, s *setup) error {
+func (c *Init) addCluster(a *cli.App, f files, s *setup) (err error) {
 	each := files{"secret": secretfile.Generate(), "tokens": []byte("# The digests of the API tokens. See docs/security.md#the-tokens-file.\n")}
 	if c.Encrypt {
-		each["encryption-keys"] = secretfile.Generate()
+		each[keysFile] = secretfile.Generate()
 	}
-	bucket, err := c.bucket()
+	var bucket *s3.Config
+	if c.BackupBucket == "" {
+		err = c.checkDir(s.layout)
+	} else {
+		bucket, each["s3-credentials"], err = c.bucket(a)
+	}
 	if err != nil {
 		return err
 	}
-	if bucket != nil {
-		if each["s3-credentials"], err = readFile(c.BackupCredentials); err != nil {
-			return fmt.Errorf("--backup-credentials: %w", err)
-		}
-	}
-	each[nodeFile] = render(nodeFile, values{"Layout": s.layout, "Encrypt": c.Encrypt, "Bucket": bucket})
+	each[nodeFile] = render(nodeFile, values{"Layout": s.layout, "Encrypt": c.Encrypt, "Bucket": bucket, "Backups": c.BackupDir})
 	for _, n := range s.nodes {
 		for name, content := range each {
 			f[n.Name+"/"+name] = content
@@ -135,38 +133,22 @@ func (c *Init) addCluster(f files, s *setup) error {
 	if c.Service == "" {
 		return nil
 	}
-	if err := checkServiceName(c.Service); err != nil {
+	if err := checkServiceName(c.Service, false); err != nil {
 		return err
 	}
-	s.addService(f, tokens.Credential{Name: c.Service, Tenant: c.Service, Roles: tokens.RoleGateway}, s.layout, f["ca.crt"])
+	for name, content := range s.newService(f, tokens.Credential{Name: c.Service, Tenant: c.Service, Roles: tokens.RoleGateway}, s.layout, f["ca.crt"]) {
+		f[c.Service+"/"+name] = content
+	}
 	return nil
-}
-
-// bucket returns nil if backups go to a directory.
-func (c *Init) bucket() (*s3.Config, error) {
-	if c.BackupBucket == "" {
-		return nil, nil
-	}
-	u, err := url.Parse(c.BackupBucket)
-	if err != nil {
-		return nil, errors.New("--backup-bucket: expected https://ENDPOINT/BUCKET")
-	}
-	name, prefix, _ := strings.Cut(strings.Trim(u.Path, "/")+"/", "/")
-	u.Path = ""
-	bucket := &s3.Config{Endpoint: u.String(), Bucket: name, Prefix: prefix}
-	if _, err := bucket.Check(); err != nil {
-		return nil, fmt.Errorf("--backup-bucket: expected https://ENDPOINT/BUCKET: %w", err)
-	}
-	return bucket, nil
 }
 
 // create fills the empty setup folder. The data directory comes last, so that no cluster exists without its secrets.
 func (s *setup) create(f files) error {
-	if err := f.write(s.dir); err != nil {
+	if err := s.save(f, "init"); err != nil {
 		return err
 	}
 	if err := giveToCaller(s.dir); err != nil || s.clusterID == "" {
 		return err
 	}
-	return s.createDataDir(filepath.Join(s.dir, s.nodes[0].Name, "encryption-keys"))
+	return s.createDataDir(filepath.Join(s.dir, s.nodes[0].Name, keysFile))
 }

@@ -1,7 +1,6 @@
 package setupcmd
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
-	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/disk"
 	"github.com/onced/onced/store"
 )
@@ -19,20 +17,19 @@ import (
 // Install is the command onced install.
 type Install struct {
 	Folder string `arg:"" help:"Copy of a node's or a service's folder from the setup folder."`
+	Force  bool   `env:"-" help:"Install an older copy of the folder, or a change that the cluster cannot confirm now."`
 }
 
 // Help returns the details for --help.
 func (*Install) Help() string {
-	return "The command copies the settings, and the files that they name. It keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
+	return "The command copies the settings, and the files that they name. It refuses invalid files, routes that the cluster would refuse, and an older copy of the folder. " +
+		"It keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
 		"In a file that it keeps, it still updates the cluster's ID and addresses."
 }
 
 // Run copies the folder's files to their directory, and then starts or reloads the node or the gateway.
 func (c *Install) Run(a *cli.App) error {
 	f, err := readFolder(c.Folder)
-	if err == nil {
-		err = f.checkSettings(c.Folder)
-	}
 	if err == nil {
 		err = f.checkMachine()
 	}
@@ -43,6 +40,14 @@ func (c *Install) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
+	older := u.checkOrder(f)
+	if older != nil && !c.Force {
+		return cli.Refuse(older)
+	}
+	if err := c.try(a, f, u); err != nil {
+		return cli.Refuse(err)
+	}
+	u.noteOrder(f, older != nil)
 	owner, err := f.layout.owner(f.program())
 	if err != nil {
 		return err
@@ -52,7 +57,7 @@ func (c *Install) Run(a *cli.App) error {
 	}
 	u.print(a.Stdout)
 	if f.node != "" {
-		if err := f.prepareDirs(a, owner); err != nil {
+		if err := f.prepareNode(a, owner); err != nil {
 			return err
 		}
 	}
@@ -67,19 +72,6 @@ func (f folder) program() string {
 	return gatewayProgram
 }
 
-// checkSettings keeps a mistake from replacing settings that work.
-func (f folder) checkSettings(dir string) (err error) {
-	if f.node != "" {
-		err = config.CheckNames(filepath.Join(dir, nodeFile))
-	} else if f.files[gatewayFile] != nil {
-		_, _, err = config.CheckBlock(filepath.Join(dir, gatewayFile))
-	}
-	if missing, ok := errors.AsType[*fs.PathError](err); ok && f.files[filepath.Base(missing.Path)] != nil {
-		return nil // The settings name a file that is about to be installed.
-	}
-	return err
-}
-
 // checkMachine returns an error if this machine, or what is installed on it, does not fit the folder.
 func (f folder) checkMachine() error {
 	if err := f.layout.checkRights(); err != nil {
@@ -90,7 +82,7 @@ func (f folder) checkMachine() error {
 		return f.checkService(dir)
 	}
 	settings, _ := readFile(dir + "/" + nodeFile) // planUpdate reports a file that cannot be read.
-	if err := f.checkCluster(valueOf(settings, "cluster_id")); err != nil {
+	if err := f.checkCluster(settingOf(settings, "cluster_id")); err != nil {
 		return err
 	}
 	if host := strings.TrimSpace(string(f.files[addressFile])); !isLocal(host) {
@@ -108,7 +100,7 @@ func (f folder) checkMachine() error {
 
 // checkService returns an error if the folder would hide the keys of the service whose files are in dir.
 func (f folder) checkService(dir string) error {
-	if id := valueOf(f.files[gatewayFile], "cluster_id"); f.files[gatewayFile] != nil && id != f.clusterID {
+	if id := settingOf(f.files[gatewayFile], "cluster_id"); f.files[gatewayFile] != nil && id != f.clusterID {
 		return fmt.Errorf("%s and %s in the folder name different clusters; delete this copy, and copy the folder again", gatewayFile, serviceFile)
 	}
 	variables, _ := readFile(dir + "/" + serviceFile)
@@ -121,7 +113,7 @@ func (f folder) checkService(dir string) error {
 			"to undo an earlier step, see docs/cluster.md#start-over", dir, other, f.service, free.instance)
 	}
 	settings, _ := readFile(dir + "/" + gatewayFile)
-	if err := f.checkCluster(cmp.Or(valueOf(settings, "cluster_id"), valueOf(variables, "ONCED_CLUSTER_ID"))); err != nil {
+	if err := f.checkCluster(cmp.Or(settingOf(settings, "cluster_id"), valueOf(variables, "ONCED_CLUSTER_ID"))); err != nil {
 		return err
 	}
 	return f.checkSecret()
@@ -135,7 +127,7 @@ func (f folder) checkSecret() error {
 			continue
 		}
 		secret, err := readFile(dir + "/" + secretFile)
-		if err == nil && !bytes.Equal(secret, f.files[secretFile]) {
+		if err == nil && digest(secretFile, secret) != digest(secretFile, f.files[secretFile]) {
 			return fmt.Errorf("the folder lacks the secret in %s/%s, so retries would not match their keys; "+
 				"use the folder that this machine was set up with, or see docs/changes.md#change-the-secret", dir, secretFile)
 		}
@@ -159,7 +151,7 @@ func (f folder) checkCluster(installed string) error {
 }
 
 // setting returns a value in a node's folder, or "".
-func (f folder) setting(key string) string { return valueOf(f.files[nodeFile], key) }
+func (f folder) setting(key string) string { return settingOf(f.files[nodeFile], key) }
 
 // identity returns the zero value if the node's data directory has none. The node itself reports a damaged one.
 func (f folder) identity() (id store.Identity) {
@@ -169,18 +161,25 @@ func (f folder) identity() (id store.Identity) {
 	return id
 }
 
-// prepareDirs creates the directories that a node writes to.
-func (f folder) prepareDirs(a *cli.App, o owner) error {
-	for _, dir := range []string{f.layout.DataDir(), f.layout.BackupDir()} {
-		if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-			return err
-		}
-		if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-			return err
-		}
-		if err := os.Chown(dir, o.user, -1); err != nil { // Shared storage can forbid this even to root.
-			fmt.Fprintf(a.Stderr, "warning: check that the user %s can write to %s: %v\n", f.layout.Name(), dir, err)
-		}
+// prepareNode creates the directories that a node writes to.
+func (f folder) prepareNode(a *cli.App, o owner) error {
+	err := errors.Join(f.prepareDir(a, o, f.layout.DataDir()), f.prepareDir(a, o, f.layout.BackupDir()))
+	settings, _ := readFile(f.layout.SettingsDir() + "/" + nodeFile) // It was just installed.
+	if dir := settingOf(settings, "backup_dir"); err == nil && plainPath.MatchString(dir) && dir != f.layout.BackupDir() {
+		return f.prepareBackups(a, o, dir)
+	}
+	return err
+}
+
+func (f folder) prepareDir(a *cli.App, o owner, dir string) error {
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := os.Chown(dir, o.user, -1); err != nil { // Shared storage can forbid this even to root.
+		fmt.Fprintf(a.Stderr, "warning: check that the user %s can write to %s: %v\n", f.layout.Name(), dir, err)
 	}
 	return nil
 }

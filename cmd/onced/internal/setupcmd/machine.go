@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"strconv"
 )
@@ -44,17 +43,27 @@ func (l layout) owner(program string) (owner, error) {
 		return owner{-1, -1}, nil
 	}
 	name := l.numbered(program, "-")
-	u, err := user.Lookup(name)
+	o, err := lookUp(name)
 	if err != nil {
 		err = run("useradd", "--system", "--user-group", "--no-create-home", "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin", name)
 		if err == nil {
-			u, err = user.Lookup(name)
+			o, err = lookUp(name)
 		}
 	}
 	if err != nil {
 		return owner{}, fmt.Errorf("creating the user %s: %w", name, err)
 	}
-	return parseOwner(u.Uid, u.Gid)
+	return o, nil
+}
+
+// lookUp asks the system for a user. A static binary reads only /etc/passwd, so it would miss one in LDAP.
+func lookUp(name string) (owner, error) {
+	uid, userErr := exec.Command("id", "-u", name).Output()
+	gid, groupErr := exec.Command("id", "-g", name).Output()
+	if err := errors.Join(userErr, groupErr); err != nil {
+		return owner{}, err
+	}
+	return parseOwner(string(bytes.TrimSpace(uid)), string(bytes.TrimSpace(gid)))
 }
 
 func parseOwner(uid, gid string) (owner, error) {

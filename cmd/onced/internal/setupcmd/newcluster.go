@@ -1,6 +1,7 @@
 package setupcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -18,7 +19,7 @@ const instead = "A new cluster would run all retries again: to replace a machine
 	"For a second cluster, set --instance."
 
 // checkNewCluster returns an error unless this is the first node's machine, and nothing hints at an earlier cluster.
-func (s *setup) checkNewCluster() error {
+func (s *setup) checkNewCluster(backupDir string) error {
 	l, first := s.layout, s.nodes[0].host
 	if err := l.checkRights(); err != nil {
 		return err
@@ -26,9 +27,9 @@ func (s *setup) checkNewCluster() error {
 	if !isLocal(first) {
 		return fmt.Errorf("%s is not an address of this machine; run onced init on the first node, because it creates the cluster there", first)
 	}
-	traces := []string{l.SettingsDir() + "/" + nodeFile, l.BackupDir() + "/*.backup", l.DataDir() + "/*"}
+	traces := []string{l.SettingsDir() + "/" + nodeFile, cmp.Or(backupDir, l.BackupDir()) + "/*.backup", l.DataDir() + "/*"}
 	for _, pattern := range traces {
-		paths, _ := filepath.Glob(pattern) // The pattern is valid.
+		paths, _ := filepath.Glob(pattern) // init refuses a directory with special characters.
 		for _, path := range paths {
 			if filepath.Base(path) != "lost+found" {
 				return fmt.Errorf("this machine has or had a cluster, because %s exists. %s To start over, see docs/cluster.md#start-over", path, instead)

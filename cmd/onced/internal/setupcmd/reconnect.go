@@ -2,11 +2,13 @@ package setupcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/admin"
@@ -14,50 +16,80 @@ import (
 
 // Reconnect is the command onced reconnect.
 type Reconnect struct {
-	Service string `arg:"" help:"Name of a service whose folder is in the setup folder."`
+	Service string `arg:"" optional:"" help:"Name of a service whose folder is in the setup folder. Without one, all services."`
 	SetupFlag
 }
 
-// Run gives a service's files the cluster's current ID and addresses. It changes nothing else.
+// Run gives the services' files the cluster's current ID and addresses. It changes nothing else.
 func (c *Reconnect) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	dir := s.path(c.Service)
+	services := s.foldersWith(serviceFile)
+	if c.Service != "" {
+		services = []string{c.Service}
+	}
+	var done []string
+	var failures []error
+	oldID := ""
+	for _, service := range services { // One service must not keep the others from working again.
+		f, id, err := s.reconnect(a.Ctx, service)
+		if err != nil {
+			failures = append(failures, fmt.Errorf("%s was not reconnected: %w", service, err))
+			continue
+		}
+		if err := s.save(f, "reconnect "+service); err != nil {
+			return err
+		}
+		if done = append(done, service); id != s.clusterID {
+			oldID = id
+		}
+	}
+	if done == nil {
+		return cli.Refuse(cmp.Or(errors.Join(failures...), fmt.Errorf("%s has no service", s.dir)))
+	}
+	_, err = a.Stdout.Write(render("reconnect.txt", values{
+		"Services": strings.Join(done, ", "), "ID": s.clusterID, "OldID": oldID, "Deploy": s.command("deploy " + strings.Join(done, " ")),
+	}))
+	return errors.Join(append(failures, err)...)
+}
+
+// reconnect returns the files of a service that change, and its cluster's ID until now.
+func (s *setup) reconnect(ctx context.Context, service string) (_ files, oldID string, _ error) {
+	dir := s.path(service)
 	if !exists(dir + "/" + serviceFile) {
-		return cli.Refuse(fmt.Errorf("%s lacks the service's files, and a new secret or tenant would hide its keys; "+
-			"from %s on one of its machines, copy %s", dir, s.layout.SettingsDir(), serviceFiles))
+		return nil, "", fmt.Errorf("%s lacks the service's files, and a new secret or tenant would hide its keys; "+
+			"from %s on one of its machines, copy %s", dir, s.layout.SettingsDir(), serviceFiles)
 	}
 	old, err := readFolder(dir)
 	if err != nil {
-		return cli.Refuse(err)
+		return nil, "", err
 	}
 	if !follows(s.clusterID, old.clusterID) {
-		return cli.Refuse(fmt.Errorf("%s has its keys in cluster %s, and cluster %s is no restore of it, so all retries would run again; "+
-			"restore a backup as in docs/production.md#restore-a-backup", c.Service, old.clusterID, s.clusterID))
+		return nil, "", fmt.Errorf("it has its keys in cluster %s, and cluster %s is no restore of it, so all retries would run again; "+
+			"restore a backup as in docs/production.md#restore-a-backup", old.clusterID, s.clusterID)
 	}
-	if err := s.checkToken(a.Ctx, valueOf(old.files[serviceFile], "ONCED_TOKEN")); err != nil {
-		return cli.Refuse(err)
+	c, err := s.caller(old)
+	if err == nil {
+		err = s.checkToken(ctx, c.Token)
+	}
+	if err == nil { // A backup can be older than a change of the routes.
+		_, err = c.ask(ctx, nil)
+	}
+	if err != nil {
+		return nil, "", err
 	}
 
 	// serviceFile is written last, so that an interrupted command still finds the old ID in it.
-	f := files{}
+	f := files{service + "/" + serviceFile: s.forCaller(old.files[serviceFile])}
 	if settings := old.files[gatewayFile]; settings != nil {
-		f[c.Service+"/"+gatewayFile] = s.forGateway(settings)
+		f[service+"/"+gatewayFile] = s.forGateway(settings)
 	}
-	proxy, err := readFile(s.path(haproxyFile(c.Service)))
-	if err == nil {
-		f[haproxyFile(c.Service)] = bytes.ReplaceAll(proxy, []byte(old.clusterID), []byte(s.clusterID))
+	if proxy, err := readFile(s.path(haproxyFile(service))); err == nil {
+		f[haproxyFile(service)] = bytes.ReplaceAll(proxy, []byte(old.clusterID), []byte(s.clusterID))
 	}
-	f[c.Service+"/"+serviceFile] = s.forCaller(old.files[serviceFile])
-	if err := f.write(s.dir); err != nil {
-		return err
-	}
-	_, err = a.Stdout.Write(render("reconnect.txt", values{
-		"Dir": s.dir, "Service": c.Service, "ID": s.clusterID, "Restored": old.clusterID != s.clusterID, "Gateway": old.files[gatewayFile] != nil,
-	}))
-	return err
+	return f, old.clusterID, nil
 }
 
 // checkToken returns an error unless the cluster runs, and accepts a service's token.

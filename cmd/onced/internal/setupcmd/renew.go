@@ -5,12 +5,15 @@ import (
 	"strings"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/secretfile"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // Renew is the command onced renew.
 type Renew struct {
 	Node     []string `arg:"" optional:"" sep:"none" help:"NAME=ADDRESS of a node that is new or gets another machine, such as 'n3=10.0.0.4'."`
 	Restored string   `env:"-" placeholder:"ID" help:"The cluster's new ID after a restore or a recovery."`
+	NewKey   bool     `env:"-" help:"Also rotate the encryption key. The folders keep the old keys, which older backups need."`
 	Days     int      `default:"3650" placeholder:"N" help:"How long the certificates last (${default})."`
 	SetupFlag
 }
@@ -25,11 +28,12 @@ func (c *Renew) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	if err := f.write(s.dir); err != nil {
+	if err := s.save(f, "renew"); err != nil {
 		return err
 	}
 	_, err = a.Stdout.Write(render("renew.txt", values{
 		"Dir": s.dir, "ID": s.clusterID, "Folders": s.folders(), "Days": c.Days, "Moved": len(c.Node) > 0, "Restored": c.Restored != "",
+		"NewKey": c.NewKey, "Deploy": s.command("deploy nodes"),
 	}))
 	return err
 }
@@ -65,7 +69,28 @@ func (c *Renew) files(s *setup) (files, error) {
 			return nil, err
 		}
 	}
+	if c.NewKey {
+		if err := s.addKey(f, model); err != nil {
+			return nil, err
+		}
+	}
 	return f, s.addNodes(f, ca, c.Days)
+}
+
+// addKey gives all nodes in f a new encryption key, before those of the node model.
+func (s *setup) addKey(f files, model string) error {
+	old, err := usertext.Read(s.path(model, keysFile))
+	if err != nil {
+		return fmt.Errorf("--new-key: %w; to encrypt the cluster, see docs/rotation.md#encryption-at-rest", err)
+	}
+	keys := append(secretfile.Generate(), old...)
+	for _, n := range s.nodes {
+		if own, err := readFile(s.path(n.Name, keysFile)); err == nil && digest("", own) != digest("", old) {
+			return fmt.Errorf("--new-key: %s and %s have different files %s; give both all keys", model, n.Name, keysFile)
+		}
+		f[n.Name+"/"+keysFile] = keys
+	}
+	return nil
 }
 
 // readSettings adds the files that addNodes edits to f. A node without settings gets all files of the node model.

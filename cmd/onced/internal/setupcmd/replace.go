@@ -29,10 +29,13 @@ func (c *ReplaceToken) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	if err := f.write(s.dir); err != nil {
+	if err := s.save(f, "token replace "+c.Service); err != nil {
 		return err
 	}
-	_, err = a.Stdout.Write(render("replace.txt", values{"Dir": s.dir, "Service": c.Service, "Folders": s.folders(), "Revoked": c.RevokeOld}))
+	_, err = a.Stdout.Write(render("replace.txt", values{
+		"Service": c.Service, "Revoked": c.RevokeOld, "Nodes": s.command("deploy nodes"), "Deploy": s.command("deploy nodes " + c.Service),
+		"Revoke": s.command("token replace " + c.Service + " --revoke-old"),
+	}))
 	return err
 }
 

@@ -48,7 +48,7 @@ func TestFurtherServiceNeedsAChoice(t *testing.T) {
 
 func TestFirstServiceNeedsNoChoice(t *testing.T) {
 	m := newMachine(t)
-	m.must("init --root ROOT --setup ROOT/setup NET1 NET2 NET3")
+	m.must("init --root ROOT --setup ROOT/setup NET1 NET2 NET3" + backups)
 	m.must("connect shop --setup ROOT/setup")
 	m.wantToken(m.token("shop"), "shop")
 }

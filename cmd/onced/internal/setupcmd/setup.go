@@ -16,6 +16,8 @@ import (
 	"github.com/onced/onced/internal/usertext"
 )
 
+const defaultSetup = "onced-setup"
+
 // SetupFlag is the flag of the commands that change a setup folder.
 type SetupFlag struct {
 	Setup string `default:"onced-setup" placeholder:"DIR" help:"The setup folder (${default})."`
@@ -128,25 +130,29 @@ func (s *setup) forNode(settings []byte, name string) []byte {
 	for i, address := range s.addresses(clusterPort) {
 		peers = append(peers, s.nodes[i].Name+"="+address)
 	}
-	settings = withLine(settings, "node_id", "node_id: "+name)
-	settings = withLine(settings, "cluster_id", "cluster_id: "+s.clusterID)
-	settings = withLine(settings, "peers", "peers: "+strings.Join(peers, ","))
+	replaced := name
 	if len(peers) == 1 { // A single node has no member to take its keys from.
-		return lineOf("replace").ReplaceAllLiteral(settings, nil)
+		replaced = ""
 	}
-	return withLine(settings, "replace", "replace: "+name)
+	return withSettings(settings, "node_id", name, "cluster_id", s.clusterID, "peers", strings.Join(peers, ","), "replace", replaced)
 }
 
 // forGateway is like forNode, for a gateway.
 func (s *setup) forGateway(settings []byte) []byte {
-	settings = withLine(settings, "cluster_id", "cluster_id: "+s.clusterID)
-	return withLine(settings, "nodes", "nodes: "+s.urls())
+	return withSettings(settings, "cluster_id", s.clusterID, "nodes", s.urls())
 }
 
 // forCaller is like forNode, for the variables of a library or of the operator.
 func (s *setup) forCaller(variables []byte) []byte {
-	variables = withLine(variables, "ONCED_CLUSTER_ID", "ONCED_CLUSTER_ID="+s.clusterID)
-	return withLine(variables, "ONCED_NODES", "ONCED_NODES="+s.urls())
+	return withVariable(withVariable(variables, "ONCED_CLUSTER_ID", s.clusterID), "ONCED_NODES", s.urls())
+}
+
+// command returns a command for people that works on this setup folder.
+func (s *setup) command(arguments string) string {
+	if s.dir == defaultSetup || s.dir == os.Getenv("ONCED_SETUP") {
+		return "onced " + arguments
+	}
+	return "onced " + arguments + " --setup " + s.dir
 }
 
 // prometheusFile returns the path of a file for Prometheus. Those of several clusters can share its directory.

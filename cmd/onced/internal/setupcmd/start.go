@@ -11,6 +11,13 @@ import (
 // refusalTime is how long a process can take to refuse its settings.
 const refusalTime = 1500 * time.Millisecond
 
+func (f folder) unit() string { return f.layout.numbered(f.program(), "@") }
+
+// hasUnit reports whether systemd runs the folder.
+func (f folder) hasUnit() bool {
+	return f.layout.root == "" && exists("/run/systemd/system") && run("systemctl", "cat", f.unit()) == nil
+}
+
 // start starts the unit of an installed folder. If the unit is running, start reloads or restarts it.
 func (f folder) start(a *cli.App, u *update) error {
 	command := "serve --config " + u.dir + "/" + nodeFile
@@ -26,8 +33,8 @@ func (f folder) start(a *cli.App, u *update) error {
 		command, restart = "gateway --config "+u.dir+"/"+gatewayFile, u.moved
 	}
 
-	unit := f.layout.numbered(f.program(), "@")
-	if f.layout.root != "" || !exists("/run/systemd/system") || run("systemctl", "cat", unit) != nil {
+	unit := f.unit()
+	if !f.hasUnit() {
 		fmt.Fprintf(a.Stdout, "No systemd unit runs this folder. Start or restart this command as the user that owns its files:\n  onced %s\n", command)
 		return nil
 	}

@@ -7,4 +7,5 @@ token_file: {{.Layout.SettingsDir}}/gateway-token
 gateway_secret_file: {{.Layout.SettingsDir}}/gateway-secret
 gateway_addr: 0.0.0.0:{{.Layout.Port 8080}}
 http_addr: 0.0.0.0:{{.Layout.Port 8482}}
-{{.Block -}}
+# onced connect replaces the following block.
+gateway:

@@ -17,8 +17,9 @@ backup_s3:
   prefix: {{printf "%q" .Prefix}}
   credentials_file: {{$.Layout.SettingsDir}}/s3-credentials
 {{- else}}
-backup_dir: {{.Layout.BackupDir}}
+backup_dir: {{.Backups}}
 {{- end}}
 
 # onced renew and onced install replace the following lines. With them, a node whose disk is empty copies the keys from
 # the other nodes, and never creates a cluster.
+cluster_id:

@@ -1,67 +1,11 @@
 package setupcmd
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"path/filepath"
-	"regexp"
-	"slices"
-	"strings"
 
 	"github.com/onced/onced/internal/wire"
 )
-
-// managedKeys are the settings and variables that say where the cluster is. The commands change no others.
-var managedKeys = []string{"cluster_id", "peers", "replace", "nodes", "ONCED_CLUSTER_ID", "ONCED_NODES"}
-
-// isSettings reports whether a file has managedKeys.
-func isSettings(path string) bool {
-	return slices.Contains([]string{nodeFile, gatewayFile, serviceFile, "env"}, filepath.Base(path))
-}
-
-// lineOf matches the line of a key, with the further lines of its value and the comments between them.
-func lineOf(key string) *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^` + key + ` *[:=].*((\n *#.*)*\n( +[^ #\n]|- |\]).*)*\n?`)
-}
-
-// withLine returns text with another line for a key.
-func withLine(text []byte, key, line string) []byte {
-	if pattern := lineOf(key); pattern.Match(text) {
-		return pattern.ReplaceAllLiteral(text, []byte(line+"\n"))
-	}
-	return appendLine(text, line)
-}
-
-func appendLine(text []byte, line string) []byte {
-	return slices.Concat(bytes.TrimRight(text, "\n"), []byte("\n"+line+"\n"))
-}
-
-// withManagedLines returns text with the managed lines of source.
-func withManagedLines(text, source []byte) []byte {
-	for _, key := range managedKeys {
-		if line := lineOf(key).Find(source); line != nil {
-			text = withLine(text, key, strings.TrimSpace(string(line)))
-		}
-	}
-	return text
-}
-
-func withoutManagedLines(text []byte) []byte {
-	for _, key := range managedKeys {
-		text = lineOf(key).ReplaceAllLiteral(text, nil)
-	}
-	return text
-}
-
-// valueOf returns the word after a key, in YAML or in a list of variables, or "".
-func valueOf(text []byte, key string) string {
-	m := regexp.MustCompile(`(?m)^` + key + ` *[:=][ \t]*["']?([^\s"']+)`).FindSubmatch(text)
-	if m == nil {
-		return ""
-	}
-	return string(m[1])
-}
 
 // folder is the folder of a node or of a service, or what install has made of one.
 type folder struct {
@@ -87,6 +31,14 @@ func readFolder(dir string) (f folder, err error) {
 // identify sets the other fields from the files.
 func (f *folder) identify() (err error) {
 	node, service := f.files[nodeFile], f.files[serviceFile]
+	for _, name := range []string{nodeFile, gatewayFile} {
+		if f.files[name] == nil {
+			continue
+		}
+		if _, err := parseDocument(f.files[name]); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
 	var installedFile string
 	switch {
 	case service != nil && node != nil:
@@ -95,8 +47,8 @@ func (f *folder) identify() (err error) {
 		f.service, f.clusterID = valueOf(service, "# service"), valueOf(service, "ONCED_CLUSTER_ID")
 		installedFile = valueOf(service, "ONCED_CA")
 	case node != nil:
-		f.node, f.clusterID = valueOf(node, "node_id"), valueOf(node, "cluster_id")
-		installedFile = valueOf(node, "tokens_file")
+		f.node, f.clusterID = settingOf(node, "node_id"), settingOf(node, "cluster_id")
+		installedFile = settingOf(node, "tokens_file")
 	default:
 		return errNoFolder
 	}

@@ -1,0 +1,103 @@
+package setupcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced/internal/usertext"
+)
+
+// connectionFile is in a service's folder, and is not installed.
+const connectionFile = "connection.json"
+
+// connection is what onced connect remembers of its arguments.
+type connection struct {
+	Machines []string `json:"machines"`
+	Routes   string   `json:"routes,omitzero"`  // the absolute path of --config
+	Read     string   `json:"read,omitzero"`    // the digest of that file
+	Written  string   `json:"written,omitzero"` // the digest of the gateway block in the folder
+}
+
+// readConnection takes the machines of a folder of 1.3.0 from Prometheus's targets.
+func (s *setup) readConnection(service string) (c connection, _ error) {
+	read := func(name string, into any) error {
+		text, err := usertext.Read(s.path(name))
+		if err == nil {
+			err = json.Unmarshal(text, into)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s: %w", s.path(name), err)
+		}
+		return nil
+	}
+	var groups []struct{ Targets []string }
+	err := read(service+"/"+connectionFile, &c)
+	if err == nil && c.Machines == nil {
+		err = read(s.targetsFile(service), &groups)
+	}
+	for _, group := range groups {
+		for _, target := range group.Targets {
+			host, _, _ := net.SplitHostPort(target)
+			c.Machines = append(c.Machines, host)
+		}
+	}
+	for _, host := range c.Machines {
+		err = errors.Join(err, checkHost(host))
+	}
+	return c, err
+}
+
+// readService returns a service's folder, unless that is for another cluster.
+func (s *setup) readService(name string) (folder, connection, error) {
+	f, err := readFolder(s.path(name))
+	if err != nil {
+		return f, connection{}, err
+	}
+	if f.clusterID != s.clusterID {
+		return f, connection{}, fmt.Errorf("%s is for cluster %s; import its missing keys, and then run onced reconnect", s.path(name), f.clusterID)
+	}
+	c, err := s.readConnection(name)
+	return f, c, err
+}
+
+// change adds and removes machines.
+func (c *connection) change(add, remove []string) error {
+	index := func(host string) int {
+		return slices.IndexFunc(c.Machines, func(other string) bool { return strings.EqualFold(other, host) })
+	}
+	for _, host := range add {
+		if err := checkHost(host); err != nil {
+			return err
+		}
+		if index(host) < 0 {
+			c.Machines = append(c.Machines, host)
+		}
+	}
+	for _, host := range remove {
+		i := index(host)
+		if i < 0 {
+			return fmt.Errorf("--remove: the service has no machine %.80q, only %q", host, c.Machines)
+		}
+		c.Machines = slices.Delete(c.Machines, i, i+1)
+	}
+	return nil
+}
+
+// checkSource returns an error if the file with the routes has changed since the folder was written.
+func (c connection) checkSource(service string) error {
+	text, err := usertext.Read(c.Routes)
+	if err != nil || digest(gatewayFile, text) == c.Read { // Another operator's machine can lack the file.
+		return nil
+	}
+	return fmt.Errorf("%s has changed, and the folder of %s has the earlier routes; first run onced connect %[2]s --config %[1]s", c.Routes, service)
+}
+
+func (c connection) bytes() []byte {
+	text, _ := json.MarshalIndent(c, "", "  ") // It has only strings.
+	return append(text, '\n')
+}
