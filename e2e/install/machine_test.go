@@ -47,7 +47,7 @@ func newSite(t *testing.T, options ...string) *site {
 
 // installDebian builds the image of the machines.
 func (s *site) installDebian() {
-	const packages = "systemd,dbus,sudo,jq,rpm,curl,openssl,openssh-server,haproxy,prometheus,python3-redis"
+	const packages = "systemd,dbus,sudo,jq,rpm,curl,openssl,openssh-server,haproxy,prometheus,prometheus-alertmanager,python3-redis,libnss-extrausers"
 	testenv.Programs(s.t, "debootstrap")
 	if os.Geteuid() != 0 {
 		s.t.Skip("needs root, to create a Debian system in a temporary directory")
@@ -58,7 +58,7 @@ func (s *site) installDebian() {
 	host(s.t, s.t.TempDir()).run(`. /etc/os-release
 		mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' "Codename: $VERSION_CODENAME" | sed -n 1p)
 		unshare --mount debootstrap --variant=minbase --include=%s "$VERSION_CODENAME" debian "${mirror:?run apt-get update}"
-		rm debian/etc/systemd/system/multi-user.target.wants/{haproxy,prometheus}.service
+		rm debian/etc/systemd/system/multi-user.target.wants/{haproxy,prometheus,prometheus-alertmanager}.service
 		tar -c -C debian --exclude '*.deb' . | docker import - %s`, packages, s.image)
 }
 

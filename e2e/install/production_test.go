@@ -15,10 +15,12 @@ func TestProduction(t *testing.T) {
 	requireDocker(t)
 	p := newProduction(t)
 	p.setUpNodes()
-	p.checkSteps(12, "three healthy nodes")
+	p.checkSteps(11, "three healthy nodes")
 	p.connectService()
+	p.connectLibrary()
+	p.traffic.withoutFailures("the test alert", p.loadAlerts)
 	p.steps += len(p.nodes) // the mounts of the storage for backups
-	p.checkSteps(35, "a protected request, with alerts and backups")
+	p.checkSteps(38, "a protected request in two services, with backups and an alert that arrives")
 	p.checkPrometheus()
 	p.nodes[0].await("ls /shared/backups/*.backup")
 	p.checkSecrets()
@@ -26,10 +28,15 @@ func TestProduction(t *testing.T) {
 	p.openRedisPort()
 	p.traffic.withoutFailures("a renewal", p.renew)
 	p.traffic.withoutFailures("an upgrade", p.upgrade)
+	p.traffic.withoutFailures("changes of the routes", p.changeRoutes)
+	p.traffic.withoutFailures("changes of the service's machines", p.changeMachines)
 	p.traffic.withoutFailures("the replacement of a machine", p.replaceMachine)
+	p.traffic.withoutFailures("a rotation of the key", p.rotateKey)
 	p.checkPrometheus()
 	p.loseAndRestore()
 	p.traffic.checkEffects()
+	p.traffic.billing = false
+	p.traffic.withoutFailures("the retirement of billing", p.retire)
 	p.addSecondCluster()
 	p.checkAllUsed()
 }
@@ -40,6 +47,7 @@ type production struct {
 	site                        *site
 	shared                      string
 	laptop, haproxy, prometheus machine
+	billing                     machine // has a service with the middleware
 	nodes, services             []machine
 	operator                    shell // on the laptop, with the variables of the page's terminal
 	traffic                     *traffic
@@ -50,6 +58,7 @@ func newProduction(t *testing.T) *production {
 	s := newSite(t, "--subnet 10.0.0.0/16 --gateway 10.0.255.254 --opt com.docker.network.bridge.inhibit_ipv4=true")
 	p := &production{site: s, shared: t.TempDir()}
 	host(t, p.shared).run("chmod 755 .; mkdir backups; touch authorized_keys; install -m 666 /dev/null ledger; install -m 644 %q/e2e/install/testdata/*.py .", root(t))
+	host(t, root(t)).run("CGO_ENABLED=0 go build -o %q/billing e2e/install/testdata/billing/main.go", p.shared)
 
 	p.laptop = p.boot("laptop", "10.0.3.1")
 	p.operator = p.laptop.asOperator("--interactive")
@@ -57,17 +66,17 @@ func newProduction(t *testing.T) *production {
 	p.laptop.run("cp ~deploy/.ssh/id_ed25519.pub /shared/authorized_keys; dpkg --install /dist/1.1.0/*.deb")
 	for n := 1; n <= 3; n++ {
 		p.nodes = append(p.nodes, p.bootNode(fmt.Sprint("node", n), fmt.Sprint("10.0.0.", n), "1.1.0"))
-		service := p.boot(fmt.Sprint("service", n), fmt.Sprint("10.0.1.", n))
-		service.run("dpkg --install /dist/1.1.0/*.deb; systemd-run python3 /shared/shop.py")
-		p.services = append(p.services, service)
+		p.services = append(p.services, p.bootService(n, "1.1.0"))
 	}
+	p.billing = p.boot("billing", "10.0.1.11")
+	p.billing.run("dpkg --install /dist/1.1.0/*.deb")
 	p.haproxy = p.boot("haproxy", "10.0.2.1", "--network-alias shop.example.com")
 	p.haproxy.run("systemctl start haproxy")
 	p.prometheus = p.boot("prometheus", "10.0.2.2")
-	p.prometheus.run("systemctl start prometheus")
+	p.prometheus.run("systemctl start prometheus prometheus-alertmanager; systemd-run python3 /shared/slack.py")
 
 	p.page = readPage(t, p.laptop.asOperator("--tty"))
-	p.traffic = &traffic{t: t, laptop: p.operator, receipts: map[request]string{}}
+	p.traffic = &traffic{t: t, laptop: p.operator, billing: true, receipts: map[request]string{}}
 	return p
 }
 
@@ -81,8 +90,24 @@ func (p *production) boot(name, ip string, options ...string) machine {
 	return m
 }
 
+func (p *production) bootService(n int, version string) machine {
+	m := p.boot(fmt.Sprint("service", n), fmt.Sprint("10.0.1.", n))
+	m.run("dpkg --install /dist/%s/*.deb; systemd-run python3 /shared/shop.py", version)
+	return m
+}
+
+// nodeUser is the ID of the user onced on all nodes.
+const nodeUser = 1901
+
 func (p *production) bootNode(name, ip, version string) machine {
 	m := p.boot(name, ip, "--network-alias onced.internal")
+	if name == "node2" { // Its user comes from a directory service, like one in LDAP.
+		m.run(`sed -i -E 's/^(passwd|group):.*/& extrausers/' /etc/nsswitch.conf
+			echo onced:x:%d:%[1]d::/nonexistent:/usr/sbin/nologin >/var/lib/extrausers/passwd
+			echo onced:x:%[1]d: >/var/lib/extrausers/group`, nodeUser)
+	} else {
+		m.run("groupadd --gid %d onced; useradd --uid %[1]d --gid onced onced", nodeUser)
+	}
 	m.run("dpkg --install /dist/%s/*.deb; mount --bind /shared/backups /var/backups/onced", version)
 	return m
 }
@@ -95,7 +120,7 @@ func (m machine) asOperator(option string) shell {
 
 // setUpNodes follows the section of that name, with replacements in each block.
 func (p *production) setUpNodes(replacements ...string) {
-	for _, name := range []string{"init", "fetch", "join"} {
+	for _, name := range []string{"init", "fetch", "key", "nodes"} {
 		p.step(name, replacements...)
 	}
 	p.operator.await("%s", p.block("status", replacements...))
@@ -110,11 +135,10 @@ func (p *production) awaitHealthy() {
 	p.operator.await(`onced status | tee /dev/stderr >status; grep -q ^healthy status; test "$(grep -cE ' (leader|follower) +yes ' status)" = 3`)
 }
 
-// connectService follows the page from the routes to the alerts.
+// connectService follows the page from the routes to a protected request.
 func (p *production) connectService() {
 	p.enter("cat >routes.yaml <<'END'\n" + p.block("routes") + "\nEND")
 	p.step("connect")
-	p.step("gateways")
 
 	p.operator.run(`openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout site.key -out site.crt \
 		-subj /CN=shop.example.com -addext subjectAltName=DNS:shop.example.com
@@ -129,7 +153,23 @@ func (p *production) connectService() {
 		}
 	}
 	p.operator.expect("1", "wc -l </shared/ledger")
+}
+
+// connectLibrary starts billing. systemd holds its socket, so that a restart refuses no request.
+func (p *production) connectLibrary() {
+	p.step("library")
+	p.billing.write("/etc/systemd/system/billing.socket", "[Socket]\nListenStream=3000")
+	p.billing.write("/etc/systemd/system/billing.service", "[Service]\nExecStart=/shared/billing\nEnvironmentFile=/etc/onced/service.env")
+	p.enter("ssh -t 10.0.1.11 sudo systemctl start billing.socket")
+}
+
+func (p *production) loadAlerts() {
+	p.enter("cat >onced-setup/prometheus/alertmanager.yml <<'END'\n" + p.block("receiver", "WEBHOOK_URL", "http://127.0.0.1:3001") + "\nEND")
 	p.step("prometheus")
+	p.step("alarm")
+	p.prometheus.await("grep OncedNodeDown /var/tmp/slack | grep '10.0.0.3:8480 does not respond'")
+	p.step("all clear")
+	p.awaitHealthy()
 }
 
 // checkPrometheus checks that Prometheus reaches all nodes and gateways, and has loaded all alerts.
@@ -150,7 +190,8 @@ func (p *production) checkPrometheus() {
 
 // checkSecrets checks that no machine has a secret that it does not need, and that only the right user can read the others.
 func (p *production) checkSecrets() {
-	others := []machine{p.haproxy, p.prometheus}
+	others := []machine{p.haproxy, p.prometheus, p.billing}
+	p.checkAbsent("n1/encryption-keys", slices.Concat(p.services, others))
 	p.checkAbsent("ca.key", slices.Concat(p.nodes, p.services, others))
 	p.checkAbsent("operator-token", slices.Concat(p.nodes, p.services, others))
 	p.checkAbsent("n1/secret", slices.Concat(p.services, others))
@@ -161,6 +202,7 @@ func (p *production) checkSecrets() {
 	for _, m := range p.nodes {
 		m.expect("root:onced 640", modes, "/etc/onced/{onced.yaml,secret,tokens,tls.key}")
 		m.expect("onced:onced 700", modes, "/var/lib/onced")
+		m.expect("", "ls ~deploy") // No copy of a folder remains.
 		m.expect("", "find /var/lib/onced /var/backups/onced ! -user onced")
 	}
 	for _, m := range p.services {
@@ -186,9 +228,10 @@ func (p *production) checkAbsent(file string, machines []machine) {
 
 // addSecondCluster follows the page again, as docs/cluster.md describes it, and checks that the clusters are separate.
 func (p *production) addSecondCluster() {
-	p.setUpNodes("onced init", "onced init --instance 2", "onced-setup", "onced-2-setup", "10.0.0.3", p.nodes[2].ip)
-	p.step("connect")
-	p.step("gateways", "onced-setup", "onced-2-setup")
+	p.setUpNodes("onced init", "onced init --instance 2", "onced-setup", "onced-2-setup", "10.0.0.3", p.nodes[2].ip,
+		"/var/backups/onced", "/srv/backups", "deploy nodes", "deploy nodes --setup onced-2-setup")
+	p.step("connect", "10.0.1.1", "10.0.1.4")
+	p.operator.await("onced status | grep 'newest backup.*ago'")
 
 	const readable = "cd /; sudo -u %s find %s -maxdepth 0 -readable"
 	for _, m := range p.nodes {

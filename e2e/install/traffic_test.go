@@ -14,15 +14,21 @@ import (
 	"time"
 )
 
-// request goes to HAProxy, or to the Redis port if it has no path.
+// request goes to HAProxy, to billing, or to the Redis port if it has no path.
 type request struct {
 	Key  string `json:"key"`
 	Path string `json:"path"`
 }
 
-func message(key string) request  { return request{key, "/messages"} }
-func payment(key string) request  { return request{key, "/orders/" + key + "/pay"} }
+func message(key string) request { return request{key, "/messages"} }
+func payment(key string) request {
+	return request{key, "/orders/" + strings.TrimPrefix(key, "key-") + "/pay"}
+}
+func invoice(key string) request  { return request{key, "/invoices"} }
 func redisJob(key string) request { return request{key, ""} }
+
+// homePage needs no key.
+var homePage = request{Path: "/"}
 
 type result struct {
 	Receipt, Error string
@@ -40,9 +46,12 @@ type traffic struct {
 	t      *testing.T
 	laptop shell
 
+	redis, billing bool // these get requests too
+
 	mu       sync.Mutex
 	sent     []request
 	receipts map[request]string // of the first success
+	views    int                // of homePage
 	failures []string           // since the last call of checkFailures
 }
 
@@ -74,6 +83,8 @@ func (tr *traffic) record(r request, got result) {
 	switch {
 	case got.Error != "":
 		tr.failures = append(tr.failures, fmt.Sprintf("%s %v: %s", time.Now().Format(time.StampMilli), r, got.Error))
+	case r == homePage:
+		tr.views++
 	case !isRetry:
 		tr.receipts[r] = got.Receipt
 	case got.Receipt != first || !got.Replayed:
@@ -137,9 +148,16 @@ func (tr *traffic) checkFailures(during string) {
 func (tr *traffic) withoutFailures(name string, procedure func()) {
 	tr.t.Helper()
 	before := len(tr.sent)
-	stop := tr.start(tr.fresh(message), tr.fresh(message), tr.fresh(payment), tr.fresh(redisJob))
+	sources := []func() request{tr.fresh(message), tr.fresh(payment)}
+	if tr.redis {
+		sources = append(sources, tr.fresh(redisJob))
+	}
+	if tr.billing {
+		sources = append(sources, tr.fresh(invoice))
+	}
+	stop := tr.start(sources...)
 	procedure()
-	tr.start(tr.fresh(message), tr.fresh(payment), tr.fresh(redisJob))() // New connections must work too.
+	tr.start(sources...)() // New connections must work too.
 	stop()
 	tr.t.Logf("counted production: %d of %d requests failed during %s", len(tr.failures), len(tr.sent)-before, name)
 	tr.checkFailures(name)

@@ -40,7 +40,7 @@ func newSite(t *testing.T, flags string) *site {
 	testenv.Processes(t)
 	testenv.Programs(t, "bash", "curl")
 	s := &site{t: t, dir: t.TempDir(), network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)), processes: map[int]*rig.Process{}}
-	s.want("Created cluster", "onced init --root $PWD/1 --service payments "+flags)
+	s.want("Created cluster", "onced init --root $PWD/1 --service payments --backup-dir $PWD/1/var/backups/onced "+flags)
 	return s
 }
 
@@ -82,15 +82,20 @@ func (s *site) write(name, content string) {
 	}
 }
 
-// install installs a folder on a machine, and returns the arguments of the command that runs it.
-func (s *site) install(machine int, folder string) []string {
-	s.t.Helper()
+// copyFolder copies a folder to a machine.
+func (s *site) copyFolder(machine int, folder string) {
 	local := strings.NewReplacer(s.dir+"/1/", fmt.Sprint(s.dir, "/", machine, "/"), "0.0.0.0", fmt.Sprint(s.network, machine))
 	source := filepath.Join(s.dir, "onced-setup", folder)
 	names, _ := fs.Glob(os.DirFS(source), "*")
 	for _, name := range names {
 		s.write(fmt.Sprint(machine, "/home/", name), local.Replace(rig.ReadFile(s.t, source+"/"+name)))
 	}
+}
+
+// install installs a folder on a machine, and returns the arguments of the command that runs it.
+func (s *site) install(machine int, folder string) []string {
+	s.t.Helper()
+	s.copyFolder(machine, folder)
 	_, command, _ := strings.Cut(s.want("No systemd unit", fmt.Sprintf("onced install %d/home", machine)), "\n  onced ")
 	return strings.Fields(command)
 }
@@ -98,7 +103,10 @@ func (s *site) install(machine int, folder string) []string {
 // start installs a folder, and starts or restarts its process.
 func (s *site) start(machine int, folder string) {
 	s.t.Helper()
-	args := s.install(machine, folder)
+	s.restart(machine, s.install(machine, folder)...)
+}
+
+func (s *site) restart(machine int, args ...string) {
 	s.stop(machine)
 	s.processes[machine] = rig.StartProcess(s.t, []string{"ONCED_SHUTDOWN_DELAY=0s"}, args...)
 }
@@ -119,8 +127,20 @@ func (s *site) startNodes(machines ...int) {
 	s.await("all ready", "onced status --ready && onced status && echo all ready")
 }
 
-// connect starts a gateway with the routes of docs/production.md, in front of a service whose logins are names.
+// guideBlock returns the YAML of a step in docs/production.md.
+func guideBlock(t *testing.T, step string) string {
+	return regexp.MustCompile("(?s)step: " + step + " -->\n *```yaml\n(.*?) *```").FindStringSubmatch(rig.ReadFile(t, rig.Root+"/docs/production.md"))[1]
+}
+
+// connect starts a gateway with the routes of writeRoutes.
 func (s *site) connect() {
+	s.writeRoutes()
+	s.want("Connected payments", "onced connect payments --config routes.yaml 10.0.0.11")
+	s.start(gatewayMachine, "payments")
+}
+
+// writeRoutes writes the routes of docs/production.md with shorter time limits, and starts their service, whose logins are names.
+func (s *site) writeRoutes() {
 	charges, err := harness.NewProvider("127.0.0.1:0", 0)
 	if err != nil {
 		s.t.Fatal(err)
@@ -139,12 +159,14 @@ func (s *site) connect() {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	})
+	mux.HandleFunc("/requests/", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Onced-Outcome", "not-executed")
+		w.WriteHeader(http.StatusNotFound)
+	})
 	service := httptest.NewServer(mux)
 	s.t.Cleanup(service.Close)
-	routes := regexp.MustCompile("(?s)step: routes -->\n *```yaml\n(.*?)```").FindStringSubmatch(rig.ReadFile(s.t, rig.Root+"/docs/production.md"))[1]
-	s.write("routes.yaml", strings.Replace(routes, "http://127.0.0.1:3000", service.URL, 1))
-	s.want("Connected payments", "onced connect payments --config routes.yaml 10.0.0.11")
-	s.start(gatewayMachine, "payments")
+	routes := strings.NewReplacer("http://127.0.0.1:3000", service.URL, "\n   ", "\n", "   gateway:", "gateway:").Replace(guideBlock(s.t, "routes"))
+	s.write("routes.yaml", strings.ReplaceAll(routes, "lookup_by_account: true", "lookup_by_account: true\n      timeout: 5s\n      lookup_after: 1s"))
 }
 
 // curlGateway returns a command that sends a key to the gateway.
@@ -156,7 +178,7 @@ func curlGateway(path, key string) string {
 func TestSetupIsAccepted(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "node", "python3")
-	s := newSite(t, "--encrypt 10.0.0.1 10.0.0.2 10.0.0.3")
+	s := newSite(t, "10.0.0.1 10.0.0.2 10.0.0.3")
 	s.startNodes(3, 2, 1)
 	s.connect()
 	s.want(`"charge"`, curlGateway("/orders/7/pay", "click-1"))
@@ -209,7 +231,9 @@ func TestSetupSurvives(t *testing.T) {
 	s.start(gatewayMachine, "payments")
 	s.want("Idempotency-Replayed: true", curlGateway("/messages", "first"))
 
-	s.want("", "onced backup today.backup")
+	s.want("", "onced connect billing --private; onced backup today.backup; onced renew --new-key")
+	s.startNodes(1, 2, 3)
+	s.await("can be removed from the key files", "onced status")
 	s.want("Idempotency-Replayed: false", curlGateway("/messages", "lost"))
 	for machine := 1; machine <= 3; machine++ {
 		s.stop(machine)
@@ -225,7 +249,7 @@ func TestSetupSurvives(t *testing.T) {
 	for machine := 1; machine <= 3; machine++ { // as in step 3 of the restore
 		s.stop(machine)
 	}
-	id := hexID.FindString(s.want("Created", "rm -r 1/var/lib/onced; onced restore --data-dir 1/var/lib/onced --node-id n1 today.backup"))
+	id := hexID.FindString(s.want("Created", "rm -r 1/var/lib/onced; onced restore --encryption-key-file onced-setup/n1/encryption-keys --data-dir 1/var/lib/onced --node-id n1 today.backup"))
 	s.processes[1] = rig.StartProcess(t, []string{"ONCED_CLUSTER_ID=" + id}, "serve", "--config", s.dir+"/1/etc/onced/onced.yaml")
 	s.await("  ready", "onced status --ready --nodes https://10.0.0.1:8480")
 	s.want("run onced renew --restored first", "! onced reconnect payments")
@@ -233,13 +257,18 @@ func TestSetupSurvives(t *testing.T) {
 	s.startNodes(1, 2, 3)
 	s.want("503", curlGateway("/messages", "lost"))
 	s.write("keys.csv", "key,account,method,path,status,response\nlost,ann,POST,/messages,201,imported\n")
-	s.want("1 added", "onced import csv keys.csv --for gateway --config onced-setup/payments/gateway.yaml")
-	s.want("RUN AGAIN", "onced reconnect payments")
+	s.want("1 added", "onced import csv keys.csv --service default --for gateway --config onced-setup/payments/gateway.yaml")
+	oldID := hexID.FindString(s.want("", "cat onced-setup/payments-haproxy.cfg"))
+	s.want("Reconnected billing, payments", "onced reconnect")
+	s.want(id, "cat onced-setup/billing/service.env")
 	s.want(id, "cat onced-setup/payments-haproxy.cfg")
 	s.start(gatewayMachine, "payments")
 	s.want("Idempotency-Replayed: true", curlGateway("/messages", "first"))
 	s.want("imported", curlGateway("/messages", "lost"))
-	s.want(`{"message":3}`, curlGateway("/messages", "third"))
+	s.await(`{"message":3}`, curlGateway("/messages", "third"))
+	const check = "curl -s -w 'status %{http_code}' http://10.0.0.11:8482/readyz -H Onced-Cluster:"
+	s.want("status 200", check+oldID) // HAProxy can get the new ID later.
+	s.want("status 503", check+strings.Repeat("ab", 16))
 
 	s.want("", "sed -i '/ payments$/d' onced-setup/n2/tokens")
 	s.start(2, "n2")
@@ -250,7 +279,7 @@ func TestTwoClustersOnThreeMachines(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "10.0.0.1 10.0.0.2 10.0.0.3")
 	s.startNodes(1, 2, 3)
-	s.want("onced-2-setup", "onced init --instance 2 --root $PWD/1 10.0.0.1 10.0.0.2 10.0.0.3")
+	s.want("onced-2-setup", "onced init --instance 2 --root $PWD/1 --backup-dir $PWD/1/var/backups/onced-2 10.0.0.1 10.0.0.2 10.0.0.3")
 	for machine := 1; machine <= 3; machine++ {
 		rig.StartProcess(t, nil, s.install(machine, fmt.Sprint("../onced-2-setup/n", machine))...)
 	}
@@ -292,13 +321,13 @@ func TestSetupProxyAndAlerts(t *testing.T) {
 	s := newSite(t, "10.0.0.1")
 	s.startNodes(1)
 	s.connect()
-	s.want("", `sed -i -e '/authorize: /d' -e 's/account: .*/account: header:X-Account/' -e 's/pays: {/&name: tickets, /' routes.yaml
+	s.want("", `sed -i -e '/authorize: /d' -e '/service: /d' -e 's/ account: .*/ account: header:X-Account/' -e 's/pays: {/&name: tickets, /' routes.yaml
 		onced connect tickets --private --config routes.yaml --auth-proxy 10.0.0.31 10.0.0.12
 		sed -e 's/http:/h2c:/' -e '/pays:/d' routes.yaml >grpc.yaml
 		onced connect grpc --share payments --config grpc.yaml --auth-proxy 10.0.0.31 fd00::13
 		rm onced-setup/prometheus/*grpc*
 		cat onced-setup/n1/tls.{crt,key} >site.pem
-		sed -i -e '/haproxy$/d' -e 's|log /dev/log.*|maxconn 200|' -e '/log/d' -e 's|:[0-9]* ssl crt [^ ]*|10.0.0.21:8443 ssl crt site.pem|' onced-setup/*.cfg
+		sed -i -e '/haproxy$/d' -e 's|log /dev/log.*|maxconn 200|' -e '/log/d' -e '/v6only/d' -e 's|:[0-9]* ssl crt [^ ]*|10.0.0.21:8443 ssl crt site.pem|' onced-setup/*.cfg
 		haproxy -c -dW -f onced-setup/grpc-haproxy.cfg`)
 	s.startNodes(1)
 	s.start(12, "tickets")

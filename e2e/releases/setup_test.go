@@ -50,7 +50,11 @@ func TestSetupFolders(t *testing.T) {
 			s := newSite(t, current(t), unpack(t, r.setupArchive()), []string{host + ":8481"})
 			s.replaceInFiles(rootMark, s.dir)
 			secrets := s.secrets()
+			write(t, s.path("etc/onced/onced.yaml"), "log_level: warn\n"+s.read("etc/onced/onced.yaml"))
 			s.setUp("renew")
+			s.setUp("connect", "payments", "10.0.1.4", "--config", s.path("routes.yaml"))
+			s.setUp("connect", "billing", "--private")
+			s.setUp("retire", "billing")
 			spawn(t, s.onced, "serve", "--config", s.path("etc/onced/onced.yaml"), "--http-addr", host+":8480", "--cluster-addr", host+":8481")
 			eventually(t, func() error {
 				_, err := run(s.dir, s.onced, "reconnect", "payments", "--setup", s.path("setup"))
@@ -59,6 +63,9 @@ func TestSetupFolders(t *testing.T) {
 			s.install()
 			if !slices.Equal(s.secrets(), secrets) {
 				t.Error("the commands have replaced a secret")
+			}
+			if proxy := s.read("setup/payments-haproxy.cfg"); strings.Count(proxy, host+":8080") != 2 || strings.Count(proxy, "10.0.1.4:8080") != 2 {
+				t.Errorf("HAProxy lacks a machine:\n%s", proxy)
 			}
 
 			s.replaceInFiles(recordedUpstream, s.service.addr)

@@ -4,7 +4,7 @@ import json
 import ssl
 import sys
 import uuid
-from http.client import HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 
 import redis
 from redis.backoff import ConstantBackoff
@@ -26,13 +26,18 @@ STORE = redis.Redis(
 
 
 def post(key: str, path: str) -> dict:
-    """Sends a request to HAProxy, without any retry."""
-    connection = HTTPSConnection("shop.example.com", context=TLS, timeout=90)
-    connection.request("POST", path, headers={"Authorization": "Bearer customer-7", "Idempotency-Key": key})
+    """Sends a request to HAProxy or to billing, without any retry. One without a key is a page view."""
+    connection: HTTPConnection = HTTPSConnection("shop.example.com", context=TLS, timeout=90)
+    if path == "/invoices":
+        connection = HTTPConnection("10.0.1.11", 3000, timeout=90)
+    if key:
+        connection.request("POST", path, headers={"Authorization": "Bearer customer-7", "Idempotency-Key": key})
+    else:
+        connection.request("GET", path)
     response = connection.getresponse()
     body = response.read().decode()
     connection.close()
-    if response.status != 201:
+    if response.status not in (200, 201):
         return {"error": f"{response.status} {body}"}
     return {"receipt": body, "replayed": response.headers["Idempotency-Replayed"] == "true"}
 

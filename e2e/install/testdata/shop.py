@@ -27,14 +27,26 @@ class Shop(BaseHTTPRequestHandler):
             with open(LEDGER) as ledger:
                 paid = json.dumps(self.path.removesuffix("ment")) in ledger.read()
             self.respond(200, json.dumps({"status": "paid" if paid else "unpaid"}))
+        elif self.path.startswith("/requests/"):
+            self.look_up(self.path.removeprefix("/requests/"))
         else:
-            self.respond(404, "{}")
+            self.respond(200 if self.path == "/" else 404, "{}")
+
+    def look_up(self, key: str) -> None:
+        with open(LEDGER) as ledger:
+            found = [json.loads(line)["receipt"] for line in ledger if json.dumps(key) in line]
+        if found:
+            self.respond(200, found[0])
+        else:
+            self.respond(404, "{}", outcome="not-executed")
 
     def do_POST(self) -> None:
         self.respond(201, take_effect(self.headers["Idempotency-Key"].strip('"'), self.path))
 
-    def respond(self, status: int, body: str) -> None:
+    def respond(self, status: int, body: str, outcome: str = "") -> None:
         self.send_response(status)
+        if outcome:
+            self.send_header("Onced-Outcome", outcome)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
