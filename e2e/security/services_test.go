@@ -125,7 +125,7 @@ func TestImportsAndExportsKeepTheService(t *testing.T) {
 	state := "--state-file=" + path("state.json")
 	c.Save(path("keys.csv"), "key,status,response,account\ncsv,201,{},7\n")
 	c.Save(path("keys.jsonl"), `{"tenant":"7","scope":"","key":"line","response":{"status":201}}`)
-	csv, lines := []string{"import", "csv", path("keys.csv"), "--for=middleware", state}, []string{"import", "jsonl", path("keys.jsonl"), state}
+	csv, lines := []string{"import", "csv", path("keys.csv"), "--for=middleware", "--scope=", state}, []string{"import", "jsonl", path("keys.jsonl"), state}
 	c.AsRoot(csv...).Want(t, rig.ExitRefused, asks)
 	c.AsRoot(append(csv, "--service=billing")...).Want(t, 0, "1 added")
 	c.wantStates("csv", "absent completed")
@@ -210,6 +210,13 @@ func TestGatewaysOfTwoServices(t *testing.T) {
 	if routes := c.AsRoot("routes", "--service=default").Want(t, 0, "(nodes)").Text; strings.Contains(routes, "billing/") {
 		t.Errorf("the default service has these routes:\n%s", routes)
 	}
+	config := rig.WriteFile(t, strings.Replace(rig.RouteConfig(shop.URL, "POST /{path}"), "header:X-Account", "single", 1))
+	c.Create("mail", "--role=gateway", "--service=mail", "--private")
+	command := []string{"import", "csv", rig.WriteFile(t, "key,response\nk,\n"), "--for=gateway", "--state-file", config + ".state"}
+	c.AsRoot(append(command, "--config", config, "--service=mail")...).Want(t, rig.ExitRefused, "the routes in --config belong to")
+	c.AsRoot(append(command, "--config", config, "--service=billing")...).Want(t, 0, "1 added")
+	named := rig.WriteFile(t, c.Read(config)+"  service: mail\n")
+	c.AsRoot(append(command, "--config", named, "--service=mail")...).Want(t, 0, "1 added")
 	digest := regexp.MustCompile(`billing/(\w+)`).FindStringSubmatch(c.AsRoot("routes").Want(t, 0, "billing/").Text)[1]
 	c.AsRoot("gap", "start", digest, "--yes").Want(t, 0, "billing/"+digest) // as the gateway suggests it
 	c.AsRoot("gap", "end", "--service=default", "--yes").Want(t, rig.ExitRefused, "nothing to end")

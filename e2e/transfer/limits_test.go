@@ -126,7 +126,7 @@ func testImportSourceLimits(t *testing.T, form rig.Form) {
 	capped := cappedBinary(t)
 	dryRun := func(input io.Reader, args ...string) rig.Output {
 		if args[0] != "jsonl" {
-			args = append(args, "--for", "middleware", "--account", "acme")
+			args = append(args, "--for", "middleware", "--scope=", "--account", "acme")
 		}
 		return runWithInput(t, capped, input, append(append([]string{"import"}, args...), "--dry-run")...)
 	}

@@ -82,9 +82,9 @@ func testImportPostgres(t *testing.T, form rig.Form) {
 	c := rig.NewCluster(t, 1, nil)
 	c.StartNodes()
 	as := func(user string, args ...string) importCommand {
-		return importer(c, append([]string{"postgres", url(user), "--for", "middleware"}, args...)...)
+		return importer(c, append([]string{"postgres", url(user), "--for", "middleware", "--scope="}, args...)...)
 	}
-	importer(c, "postgres", strings.TrimSuffix(url("shop"), "?sslmode=disable"), "--for", "middleware", "--table", "t").run().Want(t, 2, "does not use TLS")
+	importer(c, "postgres", strings.TrimSuffix(url("shop"), "?sslmode=disable"), "--for", "middleware", "--scope=", "--table", "t").run().Want(t, 2, "does not use TLS")
 	as("stranger", "--table", "idempotency_keys").run().Want(t, 2, `"stranger" does not exist`)
 	as("reader", "--table", "idempotency_keys").run().Want(t, 1, "row-level security")
 	as("shop", "--query", "SELECT key FROM idempotency_keys").run().Want(t, 1, `column "response" does not exist`)
@@ -157,7 +157,7 @@ func TestImportPostgresURLs(t *testing.T) {
 		{with("secure", "sslrootcert="+os.DevNull), "must be PEM", false},
 		{with("secure", "gssencmode=require"), "cannot meet the requirement gssencmode", false},
 	} {
-		o := rig.Run(t, "import", "postgres", c.url, "--for", "middleware", "--account", "acme", "--dry-run", "--query",
+		o := rig.Run(t, "import", "postgres", c.url, "--for", "middleware", "--scope=", "--account", "acme", "--dry-run", "--query",
 			`SELECT 'k' AS key, convert_to('é', 'UTF8') AS response, 200 AS status, now() AS created_at, 'infinity'::timestamptz AS expires_at`)
 		if c.want == connected {
 			o.Want(t, 0, connected, "kept forever: status 200, body `é`")
@@ -187,7 +187,7 @@ func TestImportPsqlFiles(t *testing.T) {
 	c.StartNodes()
 	pay, file := middlewareOf(c), filepath.Join(c.Dir, "keys")
 	importAs := func(account string, source ...string) rig.Output {
-		return importer(c, append(source, "--for", "middleware", "--account", account)...).run()
+		return importer(c, append(source, "--for", "middleware", "--scope=", "--account", account)...).run()
 	}
 	wantRetries := func(account string, keys ...string) {
 		t.Helper()
@@ -218,7 +218,7 @@ func TestImportPsqlFiles(t *testing.T) {
 	}
 	for options, want := range map[string]string{"CSV": "line 1 is not a header", "": "text format", "HEADER": "text format"} {
 		execute(`\copy ` + asText + ` TO '` + file + `' ` + options)
-		importer(c, "csv", file, "--for", "middleware", "--account", "other").run("--dry-run").Want(t, 1, want)
+		importer(c, "csv", file, "--for", "middleware", "--scope=", "--account", "other").run("--dry-run").Want(t, 1, want)
 	}
 
 	pipe := exec.CommandContext(t.Context(), rig.Binary, "import", "jsonl", "-", "--tenant", "json", "--nodes", c.URLs()[0], "--state-file", file+".state")

@@ -124,7 +124,7 @@ func TestImportTableAfterRestore(t *testing.T) {
 	stale := rig.WriteFile(t, rig.RouteConfig("http://127.0.0.1:1", "POST /charge"))
 	row := rig.WriteFile(t, "key,response\nk,\n")
 	s.run(rig.ExitDone, "import csv --for gateway --account acme --config "+stale+" "+row, "warning: the gateways have a guard on")
-	s.run(rig.ExitDone, "import csv --for middleware --account acme --dry-run "+row, "if your middleware has a guard")
+	s.run(rig.ExitDone, "import csv --for middleware --scope= --account acme --dry-run "+row, "if your middleware has a guard")
 }
 
 func TestReportRepeatsAfterRestore(t *testing.T) {

@@ -34,7 +34,7 @@ func TestImportRedisTLS(t *testing.T) {
 	c := rig.NewCluster(t, 1, nil)
 	c.StartNodes()
 	from := func(start string, flags ...string) rig.Output {
-		return importer(c, "redis", start+"127.0.0.1:"+port, "--for", "middleware", "--account", "acme").run(flags...)
+		return importer(c, "redis", start+"127.0.0.1:"+port, "--for", "middleware", "--scope=", "--account", "acme").run(flags...)
 	}
 	const secure = "rediss://:" + sourcePassword + "@"
 	ca := "--source-ca=" + authority.File

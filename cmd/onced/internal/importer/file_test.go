@@ -17,7 +17,7 @@ import (
 func jsonlOf(f *File) Source { return &JSONL{File: f, Tenant: "acme"} }
 
 func csvOf(f *File) Source {
-	return &CSV{File: f, Table: Table{Target: Target{Defaults: Request{Account: "acme"}}}}
+	return &CSV{File: f, Table: Table{Target: Target{Defaults: Request{Account: "acme"}, HasScope: true}}}
 }
 
 // readFile returns the items of a file as JSON, and its errors.
@@ -189,7 +189,7 @@ func TestCSVMessages(t *testing.T) {
 }
 
 func TestRetentionReplacesInfinity(t *testing.T) {
-	table := Table{Target: Target{Retention: time.Hour}}
+	table := Table{Target: Target{Retention: time.Hour, HasScope: true}}
 	e := table.entry("", row{"account": []byte("a"), "key": []byte("k"), "expires_at": []byte("infinity")})
 	if e.Err != nil || e.Item.ExpiresAt != 0 || e.Item.Retention != time.Hour {
 		t.Errorf("got %+v", e)

@@ -93,7 +93,11 @@ func (i *Import) importPage(ctx context.Context, page Page) error {
 			}
 		}
 		i.Understood(e)
-		if batch.add(e); batch.full() {
+		for _, e := range e.withCopy() {
+			batch.add(e)
+			if !batch.full() {
+				continue
+			}
 			if err := i.send(ctx, batch.Entries); err != nil {
 				return err
 			}
@@ -138,6 +142,9 @@ func (i *Import) send(ctx context.Context, entries []Entry) error {
 }
 
 func (i *Import) count(e Entry, outcome admin.ImportOutcome) {
+	if e.isCopy && outcome != admin.ImportConflict && outcome != admin.ImportOverQuota {
+		return
+	}
 	switch outcome {
 	case admin.ImportAdded:
 		i.State.Added++

@@ -116,7 +116,7 @@ func TestLabelsOfRedisKey(t *testing.T) {
 
 // TestOtherColumns verifies that a column is ignored, unless it could have what the import would otherwise assume.
 func TestOtherColumns(t *testing.T) {
-	middleware, single := Target{Defaults: Request{Account: "acme"}}, gatewayOf(t, "single", routes.Route{Match: "POST /charge"})
+	middleware, single := Target{Defaults: Request{Account: "acme"}, HasScope: true}, gatewayOf(t, "single", routes.Route{Match: "POST /charge"})
 	for _, c := range []struct {
 		target           Target
 		columns, refused string // refused is the column that one of them could be

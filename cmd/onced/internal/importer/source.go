@@ -36,6 +36,19 @@ type Entry struct {
 	Err  error // why the entry has no item
 
 	Unguarded []Unguarded // the routes whose guards should count the item, but cannot
+
+	secondScope string // where a retry can also look for the key, or ""
+	isCopy      bool   // for the second scope of another entry, so it is counted only if it fails
+}
+
+// withCopy returns the entry, and a copy for its second scope if it has one.
+func (e Entry) withCopy() []Entry {
+	if e.secondScope == "" {
+		return []Entry{e}
+	}
+	second := e
+	second.Item.Scope, second.isCopy = e.secondScope, true
+	return []Entry{e, second}
 }
 
 // batchBytes limits the items in a page and in a call, so that other writes do not wait long behind an import.

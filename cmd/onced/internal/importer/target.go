@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -25,6 +26,7 @@ type Target struct {
 	Gateway  *routes.Settings // nil for the middleware
 	Service  string           // "" = the default service
 	Defaults Request          // for what the entries do not contain
+	HasScope bool             // Defaults.Scope is set, although it can be ""
 	// Retention is for entries that do not expire, and for unknown ones once they are completed. If it is 0, the
 	// retention of the route or onced.DefaultRetention applies.
 	Retention       time.Duration
@@ -34,6 +36,8 @@ type Target struct {
 var (
 	errNoAccount = errors.New("the account is not known: provide it with {account} in --pattern or with the column account; " +
 		"set --account only if all keys belong to one account")
+	errNoScope = errors.New("the scope is not known: set --scope to the scope in your code, or --scope '' if it has none; " +
+		"if there are several, use {scope} in --pattern or the column scope")
 	errSkipped = errors.New("the entry is skipped")
 )
 
@@ -56,10 +60,12 @@ func (t Target) place(e *Entry, r Request, columns row) (err error) {
 	switch {
 	case r.Account == "" && (t.Gateway == nil || !t.Gateway.Account.Single()):
 		return errNoAccount
-	case t.Gateway == nil:
-		err = placeInMiddleware(item, r)
-	default:
+	case t.Gateway != nil:
 		err = t.placeInGateway(e, r, columns)
+	case r.Scope == "" && !t.HasScope: // An empty cell can also be a value that the query did not find.
+		return errNoScope
+	default:
+		err = placeInMiddleware(e, r)
 	}
 	if err != nil {
 		return err
@@ -80,7 +86,8 @@ func checkMethod(method string) error {
 	return protect.CheckMethod(method[:min(len(method), maxLength)])
 }
 
-func placeInMiddleware(item *admin.Item, r Request) (err error) {
+func placeInMiddleware(e *Entry, r Request) (err error) {
+	item := &e.Item
 	if err := cmp.Or(admin.CheckStoredText("account", r.Account), admin.CheckStoredText("scope", r.Scope)); err != nil {
 		return err
 	}
@@ -89,7 +96,17 @@ func placeInMiddleware(item *admin.Item, r Request) (err error) {
 		item.Key, err = keyOfFunction(r.Key)
 		return err
 	}
-	if item.Key, err = onced.StoredKey(r.Key); len(item.Key) > onced.MaxHeaderKeyBytes {
+	// The Go and Python middleware can give these methods their own scopes. That depends on code that the import cannot see.
+	isUpdate := r.Method == http.MethodPut || r.Method == http.MethodDelete
+	own := "method:" + r.Method
+	if isUpdate && !strings.HasSuffix(r.Scope, own) {
+		e.secondScope = strings.TrimSpace(r.Scope + " " + own)
+	}
+	if strings.HasPrefix(r.Key, " ") {
+		return errors.New("the key begins with a space, which a header loses, but once keeps; remove it, or use onced import jsonl")
+	}
+	item.Key, err = onced.StoredKey(r.Key)
+	if len(item.Key) > onced.MaxHeaderKeyBytes {
 		return fmt.Errorf("the middleware would refuse the retry: the key is %d bytes long; the maximum is %d", len(item.Key), onced.MaxHeaderKeyBytes)
 	}
 	return err

@@ -19,7 +19,8 @@ func TestUnmatchableEntries(t *testing.T) {
 		return Target{Gateway: s, Defaults: Request{Account: "acme"}}
 	}
 	charge, long := routes.Route{Match: "POST /charge"}, strings.Repeat("k", onced.MaxHeaderKeyBytes+1)
-	middleware, plain := Target{Defaults: Request{Account: "acme"}}, gateway("header:X-Account", charge)
+	noScope := Target{Defaults: Request{Account: "acme"}}
+	middleware, plain := Target{Defaults: noScope.Defaults, HasScope: true}, gateway("header:X-Account", charge)
 	several := gateway("single", routes.Route{Match: "POST /stripe", Contract: "stripe"},
 		routes.Route{Match: "POST /digits", KeyPattern: `\d+`}, routes.Route{Match: "POST /quoted", Contract: "ietf", KeyPattern: `"\d+"`})
 	fields := gateway("single", routes.Route{Match: "POST /hook", KeyFrom: []routes.KeySource{{"body:/id"}}},
@@ -30,7 +31,10 @@ func TestUnmatchableEntries(t *testing.T) {
 		request Request
 		want    string
 	}{
-		{middleware, post(" /charge?x=1\r", ` "k"  `), "{acme  k} POST /charge <nil>"},
+		{middleware, post(" /charge?x=1\r", `"k"  `), "{acme  k} POST /charge <nil>"},
+		{middleware, Request{Key: " k"}, "the key begins with a space"},
+		{noScope, Request{Key: "k"}, "--scope '' if it has none"},
+		{noScope, Request{Key: "k", Scope: "billing"}, "{acme billing k}  <nil>"},
 		{middleware, Request{Key: "\ufeffk"}, "byte 0xEF"},
 		{middleware, Request{Key: "k\r"}, "byte 0x0D"},
 		{middleware, Request{Key: long}, "the middleware would refuse"},

@@ -34,14 +34,14 @@ type Import struct {
 
 // conversionFlags describe how the entries of an application become records.
 type conversionFlags struct {
-	For               string `required:"" enum:"gateway,middleware,redis-port" placeholder:"TARGET" group:"Keys" help:"What will receive the retries: gateway, middleware, or redis-port."`
-	Config            string `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes. For redis-port, pass a node's configuration with redis_in_flight."`
-	GatewaySecretFile string `placeholder:"FILE" group:"Keys" help:"Copy of the gateway's secret, for 'account: authorization' or 'account: cookie:NAME' (the file that --config names)."`
-	Account           string `env:"ONCED_ACCOUNT" placeholder:"NAME" group:"Keys" help:"Account of the entries that do not contain one."`
-	Request           string `placeholder:"'METHOD PATH'" group:"Keys" help:"Request of the entries that do not contain one."`
-	Scope             string `placeholder:"SCOPE" group:"Keys" help:"The middleware's scope, for the entries that do not contain one."`
-	SkipUnprotected   bool   `group:"Keys" help:"Skip the entries whose request no route of the gateway protects. Their retries run again."`
-	AllowEmpty        bool   `group:"Keys" help:"Succeed even if there is nothing to import."`
+	For               string  `required:"" enum:"gateway,middleware,redis-port" placeholder:"TARGET" group:"Keys" help:"What will receive the retries: gateway, middleware, or redis-port."`
+	Config            string  `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes. For redis-port, pass a node's configuration with redis_in_flight."`
+	GatewaySecretFile string  `placeholder:"FILE" group:"Keys" help:"Copy of the gateway's secret, for 'account: authorization' or 'account: cookie:NAME' (the file that --config names)."`
+	Account           string  `env:"ONCED_ACCOUNT" placeholder:"NAME" group:"Keys" help:"Account of the entries that do not contain one."`
+	Request           string  `placeholder:"'METHOD PATH'" group:"Keys" help:"Request of the entries that do not contain one."`
+	Scope             *string `placeholder:"SCOPE" group:"Keys" help:"The middleware's scope, or '' if it has none. Required for the entries that do not contain one."`
+	SkipUnprotected   bool    `group:"Keys" help:"Skip the entries whose request no route of the gateway protects. Their retries run again."`
+	AllowEmpty        bool    `group:"Keys" help:"Succeed even if there is nothing to import."`
 
 	InFlight            []string      `sep:"none" placeholder:"TEXT" group:"Responses" help:"Value or status of a running operation, in addition to the common ones. Can be repeated."`
 	Status              int           `placeholder:"CODE" group:"Responses" help:"HTTP status of all responses, if the source has only their JSON bodies."`
@@ -52,7 +52,10 @@ type conversionFlags struct {
 // conversion checks the flags and returns what they describe.
 func (c *conversionFlags) conversion(a *cli.App, f *importFlags) (target importer.Target, format importer.Format, err error) {
 	method, path, _ := strings.Cut(c.Request, " ")
-	target.Defaults = importer.Request{Account: c.Account, Method: method, Path: path, Scope: c.Scope}
+	target.Defaults = importer.Request{Account: c.Account, Method: method, Path: path}
+	if c.Scope != nil {
+		target.Defaults.Scope, target.HasScope = *c.Scope, true
+	}
 	format = importer.Format{InFlight: c.InFlight, Status: c.Status, UnreadableAsUnknown: c.UnreadableAsUnknown}
 	f.forMiddleware = c.For == "middleware"
 	target.Retention, target.SkipUnprotected = c.Retention, c.SkipUnprotected
@@ -63,8 +66,11 @@ func (c *conversionFlags) conversion(a *cli.App, f *importFlags) (target importe
 		err = fmt.Errorf("--status: %d is out of range; use 200 to 599", c.Status)
 	case c.Retention != 0 && (c.Retention < onced.MinRetention || c.Retention > onced.MaxRetention):
 		err = fmt.Errorf("--retention: %s is out of range; use %s to %s", c.Retention, onced.MinRetention, onced.MaxRetention)
-	case c.Scope != "" && c.For != "middleware":
+	case target.Defaults.Scope != "" && c.For != "middleware":
 		err = errors.New("--scope requires --for middleware")
+	case c.Account == "shared" && f.forMiddleware:
+		err = errors.New("--account: the middleware keeps shared keys under the tenant of its API token; " +
+			"pass that, or default for a private service or without tokens")
 	case c.SkipUnprotected && c.For != "gateway":
 		err = errors.New("--skip-unprotected requires --for gateway")
 	case c.Account != "" && c.For == "redis-port":
@@ -92,7 +98,8 @@ func (c *conversionFlags) identity(target importer.Target) string {
 	if target.Gateway != nil {
 		tenant, _ = target.Gateway.Account.TenantOf("Bearer example") // changes with the secret
 	}
-	return fmt.Sprintf("%#v %q %q", *c, routes, tenant)
+	flags, _ := json.Marshal(c) // It never fails for these types. Unlike fmt, it follows the pointer Scope.
+	return fmt.Sprintf("%s %q %q", flags, routes, tenant)
 }
 
 // emptyError returns the error for a source without entries, or nil if that is allowed.
