@@ -40,7 +40,13 @@ func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayrou
 			return nil, err
 		}
 		own := cmp.Or(f.ChosenService(), onced.DefaultService)
-		if named := services.Find(settings.Service); named != "" && named != own {
+		switch services.Find(settings.Service) {
+		case own:
+		case "":
+			if err := checkService(a, f.ClusterFlags, own, settings); err != nil {
+				return nil, err
+			}
+		default:
 			return nil, cli.Refuse(fmt.Errorf("--config: the file is for the service %s, not for %s", settings.Service, f.Service))
 		}
 		search.Records = confine.Keeper{Service: confine.Service(own), Next: cluster}
@@ -72,6 +78,33 @@ func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayrou
 		}
 	}
 	return settings, nil
+}
+
+// checkService refuses a file whose routes only the gateways of other services than own have announced.
+func checkService(a *cli.App, flags cli.ClusterFlags, own string, settings *gatewayroutes.Settings) error {
+	flags.UseAllServices()
+	cluster, _, err := transferClient(a, flags)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close(a.Ctx)
+	all, err := cluster.ListRoutes(a.Ctx)
+	if err != nil {
+		return a.CallError(err)
+	}
+	var users []string
+	for _, r := range describeRoutes(settings) {
+		for _, s := range all.Routes {
+			r.Private = s.Private
+			if s.Name == r.Name && s.MayShareService(&r) {
+				users = append(users, cmp.Or(s.Private, onced.DefaultService))
+			}
+		}
+	}
+	if users == nil || slices.Contains(users, own) {
+		return nil
+	}
+	return cli.Refuse(fmt.Errorf("--service: the routes in --config belong to %s; if the file is for %s, set its service to that", users[0], own))
 }
 
 func describeRoutes(s *gatewayroutes.Settings) (all []routelist.Route) {
