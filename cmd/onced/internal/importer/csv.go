@@ -130,6 +130,7 @@ func (c *CSV) row(r record) (row, error) {
 	if len(r.fields) != len(c.names) {
 		return nil, fmt.Errorf("the row has %d fields, but the header has %d; %s", len(r.fields), len(c.names), copyAdvice)
 	}
+	c.unpad(r.fields[1:])
 	values := row{}
 	for i, f := range r.fields {
 		if c.names[i] == "" && len(f.value) > 0 {
@@ -151,6 +152,26 @@ func (c *CSV) row(r record) (row, error) {
 		}
 	}
 	return values, nil
+}
+
+// unpad removes one space from each field that follows a separator, if all without quotes have one. Any further space
+// belongs to the value. So can a single one, unless the header is padded too.
+func (c *CSV) unpad(fields []field) {
+	var padded []*field
+	for i, f := range fields {
+		if f.quoted || len(f.value) == 0 {
+			continue
+		}
+		if f.value[0] != ' ' {
+			return
+		}
+		padded = append(padded, &fields[i])
+	}
+	if c.padded || len(padded) > 1 {
+		for _, f := range padded {
+			f.value = f.value[1:]
+		}
+	}
 }
 
 var (

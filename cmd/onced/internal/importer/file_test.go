@@ -102,7 +102,7 @@ func TestJSONLForms(t *testing.T) {
 func TestJSONLMessages(t *testing.T) {
 	wantResults(t, jsonlOf, map[string]string{
 		"\n" + `{"key":"a","expires_at":"2025-01-02 10:00:00"}`:  `line 2: the field "expires_at" is invalid: "2025-01-02 10:00:00" has no time zone; add`,
-		"\r\n" + `{"key":"a","created_at":"01/02/2025"}`:         `line 2: the field "created_at" is invalid: "01/02/2025" does not begin with the year`,
+		"\r\n" + `{"key":"a","created_at":"01/02/2025"}`:         `line 2: the field "created_at" is invalid: "01/02/2025" is ambiguous`,
 		`{"key":"a","state":"unknown","expires_at":"infinity"}`:  `"expires_at":"9999-12-31T23:59:59.999Z"`,
 		`{"key":null,"state":"unknown"}`:                         `expected either "key"`,
 		`{"key":"a","state":null,"response":{"status":null}}`:    "status 0",
@@ -127,6 +127,12 @@ func TestCSVForms(t *testing.T) {
 		strings.ReplaceAll(clean, ",", ";"),
 		strings.ReplaceAll(clean, ",", "\t"),
 		strings.ReplaceAll(clean, ",", "|"),
+		strings.ReplaceAll(clean, ",", ", "),
+		header+"\n"+strings.ReplaceAll(rows, ",", ", "),
+		strings.Replace(clean, "201", "201.0", 1),
+		strings.Replace(clean, "201", `"201,00"`, 1),
+		strings.Replace(clean, "201", "2.01E+02", 1),
+		strings.Replace(clean, "2025-01-02 10:00:00.123456+00", "2 Jan 2025 10:00:00.123 AM", 1),
 		strings.ReplaceAll(clean, "\n", ",,\n"),
 		strings.Replace(clean, "a,", "a   , ", 1),
 		strings.Replace(clean, `"{""id"": ""é""}"`, fmt.Sprintf(`\x%x`, `{"id": "é"}`), 1),
@@ -149,6 +155,8 @@ func TestCSVValues(t *testing.T) {
 		header + "a, x ,200":                          `"body":" x "`,
 		header + "a,\"1\r\n\n# 2\r,\"\"\",200\r\n":    `"body":"1\r\n\n# 2\r,\""`,
 		header + "a,\"1\n2\",200\nb,x,99":             "failed: line 4: the status",
+		"response,key\n, a":                           "the key begins with a space",
+		"status, key, response\n200, a, x":            `"body":"x"`,
 		header + "#1,x,200":                           `"key":"#1"`,
 		header + `12e45,"NULL",200`:                   `"body":"NULL"`,
 		"key,response,expires_at\na,,infinity":        `"expires_at":"9999-12-31T23:59:59.999Z"`,
@@ -182,9 +190,12 @@ func TestCSVMessages(t *testing.T) {
 		header + `a,"x"y,200`:                          "continues after its closing quote",
 		header + "a,\"x,200\nb,y,200\n":                "stopped: the row in line 2 has a quote that is not closed",
 		header + strings.Repeat(",", maxFields):        "stopped: line 2 has more than",
-		"key, response, status\na, x, 200":             "could be padding",
+		"key, response, status\na,  x, 200":            "could be padding",
+		"status, key, response\n200,  a, x":            "the key begins with a space",
+		"status,key,response\n200, a,x":                "the key begins with a space",
+		header + "a,x,201.5":                           `the status is "201.5"`,
 		"key,response,expires_at\na,,2025-01-02 10:00": `line 2: expires_at: "2025-01-02 10:00" has no time zone; add`,
-		"key,response,created_at\na,,01/02/2025 10:00": `line 2: created_at: "01/02/2025 10:00" does not begin with the year`,
+		"key,response,created_at\na,,01/02/2025 10:00": `line 2: created_at: "01/02/2025 10:00" is ambiguous`,
 	})
 }
 

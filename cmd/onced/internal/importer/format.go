@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -131,8 +132,10 @@ func statusIn(object map[string]json.RawMessage, list []string) bool {
 
 // httpStatus returns the status of a final response, or 0 if the text is something else.
 func httpStatus(text string) int {
-	if code, err := strconv.Atoi(text); err == nil && code >= 200 && code <= 599 {
-		return code
+	// Spreadsheets write 201 as 201.0, 201,00, or 2.01E+02.
+	code, err := strconv.ParseFloat(strings.Replace(text, ",", ".", 1), 64)
+	if err == nil && code >= 200 && code <= 599 && code == math.Trunc(code) {
+		return int(code)
 	}
 	return 0
 }
