@@ -129,6 +129,26 @@ func testImportPostgres(t *testing.T, form rig.Form) {
 	rig.Run(t, "keys", "get", "--nodes", c.URLs()[0], "--tenant", "acme", "--output", "json", "finishes").Want(t, 0, "2020-01-02T11:00:00.000Z")
 }
 
+// TestImportPostgresHeaders imports a redirect whose headers have their own column, directly and from the file that psql writes.
+func TestImportPostgresHeaders(t *testing.T) {
+	t.Parallel()
+	url, execute := startPostgres(t, nil)
+	c := rig.NewCluster(t, 1, nil)
+	c.StartNodes()
+	file := filepath.Join(c.Dir, "keys.csv")
+	execute(`CREATE TABLE keys (key text, response text, status int, response_headers jsonb);
+		INSERT INTO keys VALUES ('k', '', 303, '{"location": "/orders/7", "set-cookie": ["session=1"]}'), ('none', '', 200, NULL)`)
+	execute(`\copy keys TO '` + file + `' CSV HEADER`)
+	pay := middlewareOf(c)
+	for account, source := range map[string][]string{"table": {"postgres", url("shop"), "--table=keys"}, "file": {"csv", file}} {
+		importer(c, source...).run("--for=middleware", "--scope=", "--account", account).Want(t, 0, "2 added")
+		r := pay(account, "k")
+		if r.Status != http.StatusSeeOther || r.Header.Get("Location") != "/orders/7" || r.Header["Set-Cookie"] != nil {
+			t.Errorf("%s: got %d with %v", account, r.Status, r.Header)
+		}
+	}
+}
+
 // TestImportPostgresURLs connects with URLs that psql accepts. A security requirement is met or refused, but never dropped.
 func TestImportPostgresURLs(t *testing.T) {
 	t.Parallel()

@@ -10,7 +10,7 @@ import (
 // This file decides what the columns of a table mean. One that has no meaning is ignored and reported, unless its name suggests
 // that it has what the import would otherwise have to assume.
 
-var knownColumns = []string{"key", "response", "status", "created_at", "expires_at", "account", "method", "path", "scope"}
+var knownColumns = []string{"key", "response", "status", "headers", "created_at", "expires_at", "account", "method", "path", "scope"}
 
 // labelPrefix can precede the name of a label's column. It has to if the label has the name of a known column.
 const labelPrefix = "label."
@@ -20,9 +20,15 @@ var betweenWords = strings.NewReplacer(" ", "", "_", "", "-", "")
 // fold returns the same text for names such as "Created At" and created_at.
 func fold(name string) string { return strings.ToLower(betweenWords.Replace(name)) }
 
+// responseHeaders matches the folded names that can only mean the column headers.
+var responseHeaders = regexp.MustCompile(`^(http)?(response|resp|res|result)headers?(json)?$`)
+
 // knownColumn returns the known column with a name, or "".
 func knownColumn(name string) string {
 	name = fold(name)
+	if responseHeaders.MatchString(name) {
+		return "headers"
+	}
 	if i := slices.IndexFunc(knownColumns, func(known string) bool { return fold(known) == name }); i >= 0 {
 		return knownColumns[i]
 	}

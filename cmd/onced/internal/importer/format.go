@@ -7,7 +7,6 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -15,11 +14,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/net/http/httpguts"
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
-	"github.com/onced/onced/internal/wire"
 )
 
 // Format describes what an application stores for a key.
@@ -43,9 +39,9 @@ func (f Format) isMarker(text string) bool {
 	return containsFold(commonMarkers, text) || containsFold(f.InFlight, text)
 }
 
-// item returns an item with only a state and a response. status and value are nil if the source has none.
-func (f Format) item(status, value []byte) (admin.Item, error) {
-	switch response, err := f.response(strings.TrimSpace(string(status)), value); {
+// item returns an item with only a state and a response. An argument is nil if the source has none.
+func (f Format) item(status, headers, value []byte) (admin.Item, error) {
+	switch response, err := f.response(strings.TrimSpace(string(status)), headers, value); {
 	case err != nil && f.UnreadableAsUnknown:
 		return admin.Item{State: onced.StateUnknown, UnknownReason: "the import could not read the stored response"}, nil
 	case err != nil || response == nil:
@@ -56,22 +52,25 @@ func (f Format) item(status, value []byte) (admin.Item, error) {
 }
 
 // response returns nil if the operation has no result yet.
-func (f Format) response(status string, value []byte) (*onced.Response, error) {
+func (f Format) response(status string, headers, value []byte) (*onced.Response, error) {
 	code, object := httpStatus(status), objectOf(value)
 	switch {
 	case status != "" && f.isMarker(status), f.isMarker(string(value)), f.isMarker(textOf(value)), statusIn(object, f.InFlight),
 		(value == nil || string(value) == "null") && code != http.StatusNoContent:
 		return nil, nil
 	case code != 0:
-		return newResponse(code, nil, value), nil
+		return newResponse(code, value, headers)
 	case status != "" && !containsFold(completedStatuses, status):
 		return nil, fmt.Errorf("the status is %.40q; expected 200 to 599, completed, or one of --in-flight", status)
 	case status == "" && statusIn(object, commonMarkers): // The body of a completed operation can be "pending".
 		return nil, nil
 	case f.Status != 0:
-		return newResponse(f.Status, nil, value), f.checkBody(object)
+		if err := f.checkBody(object); err != nil {
+			return nil, err
+		}
+		return newResponse(f.Status, value, headers)
 	}
-	return decode(object)
+	return decode(object, headers)
 }
 
 // knownMembers are the members of a stored object that have a meaning.
@@ -143,32 +142,22 @@ func httpStatus(text string) int {
 var errFormat = errors.New(`the value is not JSON with a "status" and a "body"; if it marks a running operation, set --in-flight, or use NULL; ` +
 	"if the values are only bodies and all responses had the same status, set --status")
 
-// decode returns the response in a JSON object.
-func decode(object map[string]json.RawMessage) (*onced.Response, error) {
+// decode returns the response in a JSON object. headers are those that were stored beside it.
+func decode(object map[string]json.RawMessage, headers []byte) (_ *onced.Response, err error) {
 	code, field := statusAndBody(object)
 	if code == 0 || field == nil && code != http.StatusNoContent {
 		return nil, errFormat
 	}
-	if !utf8.Valid(field) || !utf8.Valid(object["headers"]) { // Decoding would replace the invalid bytes.
+	if !utf8.Valid(field) { // Decoding would replace the invalid bytes.
 		return nil, errors.New("the stored JSON is not valid UTF-8, so the bytes of the response are not certain")
-	}
-	headers, err := decodeHeaders(object["headers"])
-	if err != nil {
-		return nil, err
 	}
 	body := []byte(textOf(field))
 	if textOf(object["isBase64Encoded"]) == "true" {
-		var stored struct {
-			Encoding json.RawMessage `json:"Content-Encoding"` // matches in any case
-		}
-		if json.Unmarshal(object["headers"], &stored) == nil && stored.Encoding != nil {
-			return nil, errors.New("the body is compressed; decompress it, and use onced import jsonl")
-		}
 		if body, err = base64.StdEncoding.DecodeString(string(body)); err != nil {
 			return nil, fmt.Errorf("decoding the body for isBase64Encoded: %w", err)
 		}
 	}
-	return newResponse(code, headers, body), nil
+	return newResponse(code, body, headers, object["headers"])
 }
 
 func firstOf(object map[string]json.RawMessage, names ...string) json.RawMessage {
@@ -187,51 +176,4 @@ func textOf(value json.RawMessage) string {
 		return text
 	}
 	return string(value)
-}
-
-// droppedHeaders describe how the first response was sent, or contain credentials.
-var droppedHeaders = []string{"Connection", "Content-Encoding", "Content-Length", "Date", "Set-Cookie", "Transfer-Encoding", "WWW-Authenticate"}
-
-// decodeHeaders decodes an object whose members are values or lists of them. data can be nil.
-func decodeHeaders(data json.RawMessage) (headers []onced.Header, err error) {
-	if len(data) > wire.MaxResponseOverhead {
-		return nil, fmt.Errorf(`"headers" has %d bytes; the maximum is %d`, len(data), wire.MaxResponseOverhead)
-	}
-	var object map[string]json.RawMessage
-	if data != nil && json.Unmarshal(data, &object) != nil {
-		return nil, errors.New(`"headers" is not a JSON object`)
-	}
-	for _, name := range slices.Sorted(maps.Keys(object)) {
-		var values []json.RawMessage
-		if json.Unmarshal(object[name], &values) != nil {
-			values = []json.RawMessage{object[name]}
-		}
-		for _, value := range values {
-			h := onced.Header{Name: http.CanonicalHeaderKey(name), Value: textOf(value)}
-			if !httpguts.ValidHeaderFieldName(h.Name) || !httpguts.ValidHeaderFieldValue(h.Value) {
-				return nil, fmt.Errorf("the header %.40q has an invalid name or value", name)
-			}
-			if !containsFold(droppedHeaders, name) {
-				headers = append(headers, h)
-			}
-		}
-	}
-	return headers, nil
-}
-
-// newResponse adds a Content-Type if it is missing, because many clients do not parse a body without one.
-func newResponse(status int, headers []onced.Header, body []byte) *onced.Response {
-	if status == http.StatusNoContent {
-		body = nil
-	}
-	if len(body) > 0 && !slices.ContainsFunc(headers, func(h onced.Header) bool { return h.Name == "Content-Type" }) {
-		contentType := "application/octet-stream"
-		if json.Valid(body) {
-			contentType = "application/json"
-		} else if utf8.Valid(body) {
-			contentType = "text/plain; charset=utf-8"
-		}
-		headers = append(headers, onced.Header{Name: "Content-Type", Value: contentType})
-	}
-	return &onced.Response{Status: status, Headers: headers, Body: body}
 }

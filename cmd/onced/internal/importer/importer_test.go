@@ -89,7 +89,7 @@ func TestFormat(t *testing.T) {
 		{status: "pending", value: `{}`, want: "unknown"},
 	} {
 		got := "unknown"
-		if r, err := c.format.response(c.status, []byte(c.value)); err != nil {
+		if r, err := c.format.response(c.status, nil, []byte(c.value)); err != nil {
 			got = "error"
 		} else if r != nil {
 			got = fmt.Sprintf("%d %v %s", r.Status, r.Headers, r.Body)

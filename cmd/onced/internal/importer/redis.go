@@ -236,7 +236,7 @@ func (r *Redis) convert(e *Entry, key string, value []byte, ttl time.Duration) e
 	if err != nil {
 		return err
 	}
-	*item, err = r.Format.item(nil, value)
+	*item, err = r.Format.item(nil, nil, value)
 	err = cmp.Or(r.Target.place(e, request, nil), err) // A skipped entry does not have to be readable.
 	if item.State == onced.StateCompleted && ttl != 0 {
 		item.Retention = ttl

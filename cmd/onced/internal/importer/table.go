@@ -54,7 +54,7 @@ func (t *Table) entry(name string, r row) Entry {
 
 func (t *Table) convert(e *Entry, r row) (err error) {
 	request := Request{Account: r.text("account"), Method: r.text("method"), Path: r.text("path"), Scope: r.text("scope"), Key: r.text("key")}
-	e.Item, err = t.Format.item(r["status"], r["response"])
+	e.Item, err = t.Format.item(r["status"], r["headers"], r["response"])
 	if err = cmp.Or(t.Target.place(e, request, r), err); err != nil { // A skipped entry does not have to be readable.
 		return err
 	}
