@@ -87,6 +87,8 @@ var (
 	startOfJSON = regexp.MustCompile(`^(\{|\[\s*(\{|$))`)
 	// marginText matches the totals and a comment, but not the order #1001 or the customer Total Fitness.
 	marginText = regexp.MustCompile(`(?i)^((grand |sub)?totals?|sum|summe|gesamt)(:| \(|$)|^(#|//) `)
+	// payPalTotals matches the types of PayPal's footers and counts.
+	payPalTotals = regexp.MustCompile(`^(SF|SC|RF|RC|FF)$`)
 )
 
 // readCSV reads the rows below the header, and those above it.
@@ -123,8 +125,16 @@ func (r *reportReader) readCSV(header CSV, above [][]string) error {
 		for _, f := range record.fields {
 			texts = append(texts, strings.TrimSpace(string(f.value)))
 		}
+		isWhole := len(texts) == len(header.names)
 		margin := marginText.MatchString(cmp.Or(texts...))
-		fits := margin || len(texts) == len(header.names)
+		switch {
+		case !payPalTotals.MatchString(texts[0]):
+		case header.names[0] == "CH": // This is PayPal's header, so the numbers cannot be references.
+			texts, margin = nil, true
+		case !isWhole: // A whole row can be a payment, such as one from the state SC.
+			margin = true
+		}
+		fits := margin || isWhole
 		if !fits || record.err != nil {
 			return fmt.Errorf("line %d does not have the header's %d fields, or has a stray quote", record.line, len(header.names))
 		}

@@ -13,6 +13,10 @@ func TestReadReport(t *testing.T) {
 		"name,id,a.b\nTotal Fitness,1,x\n":                                                   "[1=x]",
 		`{"id":12345678901234567891,"a":{"b":"x"}}` + "\n\n" + `{"id":null}`:                 "[12345678901234567891=x =]",
 
+		"RH,1\nFH,1\nSH,1\nCH,id,a.b\nSB,1,x\nSF,USD,0,0\nSC,1,\nRF,USD\nRC,1\nFF,1": "[1=x] <nil>",
+		"state,id,a.b\nSC,1,x\nSC,1": "[1=x] <nil>",
+
+		"CH,id,a.b\nSB,1\nSC,1": "line 2 does not have",
 		"":                      "no header",
 		"id,other\n1,x":         `no header with the columns ["a.b"]`,
 		"id,a.b,ID\n1,x,2":      "two columns",
