@@ -164,3 +164,42 @@ func TestReportWithoutEvidence(t *testing.T) {
 	}
 	rig.WantText(t, o.Run(t, "keys", "get", "--tenant", tenant, "charged"), "ch_1")
 }
+
+// TestReportWithChangesAndTotals runs the documented commands on a report in PayPal's form, with a row for each change.
+func TestReportWithChangesAndTotals(t *testing.T) {
+	t.Parallel()
+	g, o := newGuide(t), rig.NewOperator(t)
+	g.exports = "export " + strings.Join(o.Env(), " ")
+	finish := func(key onced.Key, status int) {
+		r := onced.ReserveRequest{ID: onced.ID{Tenant: "acme", Key: key}, Fingerprint: "f", Route: "POST /charge"}
+		rig.OrdersAt(t, o.Node.API, o.Token).Finish(r, status)
+	}
+	finish("before", http.StatusCreated)
+	for _, key := range []onced.Key{"charged", "open", "8"} { // 8 is also the number of rows.
+		finish(key, 0)
+	}
+	end := awaitReportEnd(t)
+	finish("after", http.StatusCreated)
+	g.write(1, g.dir+"/charges.csv", `"RH",2027/01/31 17:00:00 +0000,"A","MERCHANT",009
+"FH",01
+"CH","Reference","Charge","Status"
+"SB","before","ch_0","paid"
+"SB","charged","ch_1","paid"
+"SB","charged","ch_1","received"
+"SB","open","ch_2","declined"
+"SB","open","ch_3","received"
+"SB","8","ch_4","received"
+"SB","8","ch_4","declined"
+"SB","after","ch_5","paid"
+"SF","USD",3000,0,0,90
+"SC",8
+"RF","USD",3000,0,0,90
+"RC",8
+"FF",8
+`)
+	g.run(1, "onced keys resolve --report", "1 settled", "2027-01-31 15:00", "2020-01-31 15:00", "2027-01-31 17:00 UTC", end,
+		"--remaining", "--payment Charge --older-than 1ms --yes --remaining")
+	g.run(1, "onced keys resolve --from", "1 settled", "keys.json", "keys.json --yes")
+	rig.WantFields(t, o.Run(t, "keys", "list", "--all-tenants", "--state=unknown"), "acme open\n1 record")
+	rig.WantText(t, o.Run(t, "keys", "get", "--tenant=acme", "charged"), "ch_1")
+}

@@ -73,7 +73,7 @@ func (p *report) doubt(r onced.Record) string {
 	}
 	switch {
 	case p.named[r.ID], p.named[operation]:
-		return "their rows have another status; use a later report, with one row for each payment"
+		return "their rows have another status; use a later report, or --payment if each change has a row"
 	case p.ids(r, onced.LabelValue) == nil:
 		return "they lack a label of --by"
 	case len(p.routes) > 0 && !p.routes[r.Service+r.Route]: // After the retention, no row may have a key.

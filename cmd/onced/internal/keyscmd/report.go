@@ -34,6 +34,7 @@ type reportFlags struct {
 	By        []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
 	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as final declines and fees."`
+	Payment   string   `group:"Report" env:"-" placeholder:"COLUMN" help:"Column with the provider's ID of a payment, if each change of it has a row."`
 	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
 	Covers    string   `group:"Report" env:"-" and:"list" placeholder:"START,END" help:"Times between which the report is complete."`
 	Unmatched int      `group:"Report" env:"-" placeholder:"N" help:"Accept up to N rows that match no key."`
@@ -85,7 +86,7 @@ func (c *keysResolve) checkReport(parsed *kong.Context) error {
 	if files > 1 { // Only the last one would count.
 		return cli.Refuse(errors.New("--report: join the files into one, with one header"))
 	}
-	if c.By == nil && c.Failed == nil && c.Remaining == "" && c.Unmatched == 0 {
+	if c.By == nil && c.Failed == nil && c.Payment == "" && c.Remaining == "" && c.Unmatched == 0 {
 		return nil
 	}
 	if c.Report == "" || c.Outcome != "completed" || c.Key != nil || c.From != "" || c.Value != nil {
@@ -172,12 +173,16 @@ func (v columnValues) columns() []string { return slices.Sorted(maps.Keys(v)) }
 
 // fitting returns how many of the columns have one of their values.
 func (v columnValues) fitting(row importer.ReportRow) (n int) {
-	for column, values := range v {
-		if slices.ContainsFunc(values, func(value string) bool { return strings.EqualFold(value, row.Cells[column]) }) {
+	for column := range v {
+		if v.fits(row, column) {
 			n++
 		}
 	}
 	return n
+}
+
+func (v columnValues) fits(row importer.ReportRow, column string) bool {
+	return slices.ContainsFunc(v[column], func(value string) bool { return strings.EqualFold(value, row.Cells[column]) })
 }
 
 // cells returns what a row has in the columns, each in a line.
@@ -222,12 +227,15 @@ func (p *report) readRows(template *onced.Response) (err error) {
 	}
 	defer file.Close()
 	columns = append(columns, needed...)
+	if p.Payment != "" {
+		columns = append(columns, p.Payment)
+	}
 	slices.Sort(columns)
 	rows, err := file.ReadReport(slices.Compact(columns))
 	if err != nil {
 		return err
 	}
-	return p.addRows(rows, template, needed)
+	return p.addRows(p.finalRows(rows), template, needed)
 }
 
 // addRows keeps the rows that have not failed. needed has the columns of the template.
@@ -448,7 +456,7 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 		}
 		if earlier, ok := p.responses[r.ID]; ok && !earlier.Equal(row.response) {
 			p.responses[r.ID] = nil
-			return "has succeeded twice; exclude refunds with another --succeeded, or keep the row that retries should receive"
+			return "has succeeded twice; exclude refunds with another --succeeded, set --payment, or keep the row that retries should receive"
 		}
 		p.responses[r.ID] = row.response
 	}
