@@ -82,9 +82,9 @@ func testImportPostgres(t *testing.T, form rig.Form) {
 	c := rig.NewCluster(t, 1, nil)
 	c.StartNodes()
 	as := func(user string, args ...string) importCommand {
-		return importer(c, append([]string{"postgres", url(user), "--for", "middleware"}, args...)...)
+		return importer(c, append([]string{"postgres", url(user), "--for", "middleware", "--scope="}, args...)...)
 	}
-	importer(c, "postgres", strings.TrimSuffix(url("shop"), "?sslmode=disable"), "--for", "middleware", "--table", "t").run().Want(t, 2, "does not use TLS")
+	importer(c, "postgres", strings.TrimSuffix(url("shop"), "?sslmode=disable"), "--for", "middleware", "--scope=", "--table", "t").run().Want(t, 2, "does not use TLS")
 	as("stranger", "--table", "idempotency_keys").run().Want(t, 2, `"stranger" does not exist`)
 	as("reader", "--table", "idempotency_keys").run().Want(t, 1, "row-level security")
 	as("shop", "--query", "SELECT key FROM idempotency_keys").run().Want(t, 1, `column "response" does not exist`)
@@ -129,6 +129,26 @@ func testImportPostgres(t *testing.T, form rig.Form) {
 	rig.Run(t, "keys", "get", "--nodes", c.URLs()[0], "--tenant", "acme", "--output", "json", "finishes").Want(t, 0, "2020-01-02T11:00:00.000Z")
 }
 
+// TestImportPostgresHeaders imports a redirect whose headers have their own column, directly and from the file that psql writes.
+func TestImportPostgresHeaders(t *testing.T) {
+	t.Parallel()
+	url, execute := startPostgres(t, nil)
+	c := rig.NewCluster(t, 1, nil)
+	c.StartNodes()
+	file := filepath.Join(c.Dir, "keys.csv")
+	execute(`CREATE TABLE keys (key text, response text, status int, response_headers jsonb);
+		INSERT INTO keys VALUES ('k', '', 303, '{"location": "/orders/7", "set-cookie": ["session=1"]}'), ('none', '', 200, NULL)`)
+	execute(`\copy keys TO '` + file + `' CSV HEADER`)
+	pay := middlewareOf(c)
+	for account, source := range map[string][]string{"table": {"postgres", url("shop"), "--table=keys"}, "file": {"csv", file}} {
+		importer(c, source...).run("--for=middleware", "--scope=", "--account", account).Want(t, 0, "2 added")
+		r := pay(account, "k")
+		if r.Status != http.StatusSeeOther || r.Header.Get("Location") != "/orders/7" || r.Header["Set-Cookie"] != nil {
+			t.Errorf("%s: got %d with %v", account, r.Status, r.Header)
+		}
+	}
+}
+
 // TestImportPostgresURLs connects with URLs that psql accepts. A security requirement is met or refused, but never dropped.
 func TestImportPostgresURLs(t *testing.T) {
 	t.Parallel()
@@ -157,7 +177,7 @@ func TestImportPostgresURLs(t *testing.T) {
 		{with("secure", "sslrootcert="+os.DevNull), "must be PEM", false},
 		{with("secure", "gssencmode=require"), "cannot meet the requirement gssencmode", false},
 	} {
-		o := rig.Run(t, "import", "postgres", c.url, "--for", "middleware", "--account", "acme", "--dry-run", "--query",
+		o := rig.Run(t, "import", "postgres", c.url, "--for", "middleware", "--scope=", "--account", "acme", "--dry-run", "--query",
 			`SELECT 'k' AS key, convert_to('é', 'UTF8') AS response, 200 AS status, now() AS created_at, 'infinity'::timestamptz AS expires_at`)
 		if c.want == connected {
 			o.Want(t, 0, connected, "kept forever: status 200, body `é`")
@@ -187,7 +207,7 @@ func TestImportPsqlFiles(t *testing.T) {
 	c.StartNodes()
 	pay, file := middlewareOf(c), filepath.Join(c.Dir, "keys")
 	importAs := func(account string, source ...string) rig.Output {
-		return importer(c, append(source, "--for", "middleware", "--account", account)...).run()
+		return importer(c, append(source, "--for", "middleware", "--scope=", "--account", account)...).run()
 	}
 	wantRetries := func(account string, keys ...string) {
 		t.Helper()
@@ -218,7 +238,7 @@ func TestImportPsqlFiles(t *testing.T) {
 	}
 	for options, want := range map[string]string{"CSV": "line 1 is not a header", "": "text format", "HEADER": "text format"} {
 		execute(`\copy ` + asText + ` TO '` + file + `' ` + options)
-		importer(c, "csv", file, "--for", "middleware", "--account", "other").run("--dry-run").Want(t, 1, want)
+		importer(c, "csv", file, "--for", "middleware", "--scope=", "--account", "other").run("--dry-run").Want(t, 1, want)
 	}
 
 	pipe := exec.CommandContext(t.Context(), rig.Binary, "import", "jsonl", "-", "--tenant", "json", "--nodes", c.URLs()[0], "--state-file", file+".state")
