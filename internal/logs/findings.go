@@ -2,6 +2,7 @@ package logs
 
 import (
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 
@@ -13,16 +14,20 @@ import (
 // This file keeps the lasting problems of a process. Whoever notices one sets it in [Findings]. From there it
 // reaches the log, the metrics, and for a node also onced status and the console.
 
-// Findings contains at most one finding of each kind. It is safe for concurrent use, and is a prometheus.Collector.
+// Findings contains at most one finding of each kind from Set, and one of each subject from Repeat. It is safe for
+// concurrent use, and is a prometheus.Collector.
 type Findings struct {
 	log *slog.Logger
 
-	mu   sync.Mutex
-	list []admin.Finding // oldest first
+	mu      sync.Mutex
+	list    []admin.Finding    // oldest first
+	streaks map[string]*streak // by subject
 }
 
 // NewFindings returns empty Findings.
-func NewFindings(log *slog.Logger) *Findings { return &Findings{log: log} }
+func NewFindings(log *slog.Logger) *Findings {
+	return &Findings{log: log, streaks: map[string]*streak{}}
+}
 
 // Set adds a finding, or replaces its text. An empty text removes it. Only the beginning and the end are logged.
 func (b *Findings) Set(kind admin.FindingKind, text string) {
@@ -30,8 +35,12 @@ func (b *Findings) Set(kind admin.FindingKind, text string) {
 	case !was && text != "":
 		b.log.Warn(text, "finding", string(kind))
 	case was && text == "":
-		b.log.Info("a problem has ended", "finding", string(kind))
+		b.logEnd(kind)
 	}
+}
+
+func (b *Findings) logEnd(kind admin.FindingKind) {
+	b.log.Info("a problem has ended", "finding", string(kind))
 }
 
 func (b *Findings) replace(kind admin.FindingKind, text string) (was bool) {
@@ -49,11 +58,17 @@ func (b *Findings) replace(kind admin.FindingKind, text string) (was bool) {
 	return i >= 0
 }
 
-// List returns the findings, oldest first.
+// List returns the findings from Set, oldest first, and then those from Repeat.
 func (b *Findings) List() []admin.Finding {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.Clone(b.list)
+	list := slices.Clone(b.list)
+	for _, subject := range slices.Sorted(maps.Keys(b.streaks)) {
+		if s := b.streaks[subject]; s.isLasting() {
+			list = append(list, s.Finding)
+		}
+	}
+	return list
 }
 
 var gauge = prometheus.NewDesc("onced_finding", "1 while this process reports a problem of this kind. Each kind has an alert.", []string{"kind"}, nil)
