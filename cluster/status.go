@@ -90,6 +90,9 @@ func describeMember(m raft.Server, leader raft.ServerID) admin.Member {
 // SetFinding reports a problem of the process that runs the node. An empty text removes it.
 func (n *Node) SetFinding(kind admin.FindingKind, text string) { n.findings.Set(kind, text) }
 
+// RepeatFinding reports an event of that process that is a problem if it keeps happening. See logs.Findings.Repeat.
+func (n *Node) RepeatFinding(subject string, f admin.Finding) { n.findings.Repeat(subject, f) }
+
 // memberState is what a node knows about itself.
 type memberState struct {
 	AppliedIndex uint64 `json:"applied_index"`

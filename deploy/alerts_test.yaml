@@ -466,7 +466,14 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="stray_node"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="refused_service"}', values: 0x9 1x9}
     alert_rule_test:
+      - {alertname: OncedServiceRefused, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedServiceRefused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: refused_service}
+            exp_annotations: {summary: "n1 reports that the nodes keep refusing a service."}
       - {alertname: OncedKeysLost, eval_time: 9m, exp_alerts: []}
       - alertname: OncedKeysLost
         eval_time: 16m

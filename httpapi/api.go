@@ -54,6 +54,9 @@ type Config struct {
 	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
 
+	// RepeatFinding receives each refusal of a service, like logs.Findings.Repeat. It can be nil.
+	RepeatFinding func(subject string, f admin.Finding)
+
 	// MaxRequestBytes limits the body of a call that does not store a response.
 	MaxRequestBytes int64
 	// MaxResponseBytes limits the body of a stored response.

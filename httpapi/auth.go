@@ -171,25 +171,14 @@ func (a *TokenAuth) Identify(token, tenant string) (Caller, error) {
 
 // IdentifyContext is like Identify. The context limits the wait for the cluster.
 func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (Caller, error) {
-	var entry tokens.Credential
-	var expiresAt onced.Instant
-	known := false
-	if a.cluster != nil && tokens.InCluster(token) {
-		switch t, err := a.cluster.FindAPIToken(ctx, tokens.Digest(token)); {
-		case err != nil:
-			return Caller{}, err
-		case t != nil && t.State != admin.APITokenActive:
-			return Caller{Name: t.Name, suspended: t.State == admin.APITokenSuspended}, refuseToken(t)
-		case t != nil:
-			entry, expiresAt, known = tokens.CredentialOf(*t), t.ExpiresAt, true
-		}
-	} else {
-		entry, known = a.table.Load().Lookup(token)
+	entry, t, err := a.find(ctx, token)
+	if err != nil {
+		return Caller{}, err
 	}
-	if !known {
-		return Caller{}, onced.Problemf(onced.CodeUnauthenticated, "the token is unknown")
+	if t.State != admin.APITokenActive {
+		return Caller{Name: t.Name, suspended: t.State == admin.APITokenSuspended}, refuseToken(t)
 	}
-	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.DefaultTenant(), expiresAt: expiresAt}
+	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.DefaultTenant(), expiresAt: t.ExpiresAt}
 	caller.readsAllTenants = entry.Tenant == tokens.AllTenants
 	named := tenant
 	if caller.confined = entry.IsConfined(); caller.confined && tenant != "" {
@@ -208,6 +197,25 @@ func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (
 	}
 	caller.hasNeighbors = caller.confined && len(a.created()) > 0
 	return caller, nil
+}
+
+// fileToken stands for all tokens of the file, which are active until they are removed.
+var fileToken = &admin.APIToken{State: admin.APITokenActive}
+
+// find returns the credential of a token, and its state. Unlike IdentifyContext, it never creates a service.
+func (a *TokenAuth) find(ctx context.Context, token string) (tokens.Credential, *admin.APIToken, error) {
+	if a.cluster != nil && tokens.InCluster(token) {
+		t, err := a.cluster.FindAPIToken(ctx, tokens.Digest(token))
+		if err != nil {
+			return tokens.Credential{}, nil, err
+		}
+		if t != nil {
+			return tokens.CredentialOf(*t), t, nil
+		}
+	} else if entry, known := a.table.Load().Lookup(token); known {
+		return entry, fileToken, nil
+	}
+	return tokens.Credential{}, nil, onced.Problemf(onced.CodeUnauthenticated, "the token is unknown")
 }
 
 // refuseToken returns the problem for a token that is not active. That of a suspended one is temporary, so that holders keep
@@ -290,7 +298,8 @@ func (c *call) auditRead(call string, id onced.ID, r onced.Record) {
 	}
 }
 
-// auditRefusal logs a call if err refuses its credentials, or what they tried to do.
+// auditRefusal logs a call if err refuses its credentials, or what they tried to do. It also counts the refusal
+// against the service.
 func (c *call) auditRefusal(err error) {
 	p, who := onced.AsProblem(err), c.caller.Name
 	attrs := []slog.Attr{slog.String("request_id", c.info.requestID)}
@@ -307,6 +316,9 @@ func (c *call) auditRefusal(err error) {
 		c.flushAudit.Do(func() { server.RegisterOnShutdown(c.auditLog.Flush) })
 	}
 	c.auditLog.Refusal(c.r.Context(), actorOf(c.r, who), c.verb(), p, attrs...)
+	if who != "" {
+		c.noteRefusal(c.r, p.Detail)
+	}
 }
 
 // verb returns the name of the call in the audit log.

@@ -258,6 +258,11 @@ func (a *api) rejectOtherClusters(next http.Handler) http.Handler {
 		}
 		// The status is not 421, after which proxies and fetch repeat a request on their own.
 		p := &onced.Problem{Code: onced.CodeUnavailable, Detail: otherCluster(node, cluster, named[i]), RetryAfter: time.Second}
+		if cluster != "" && named[i] != wire.UnknownCluster { // Otherwise, the node or the caller is starting.
+			if name := a.noteRefusal(r, otherClusterCause); name != "" {
+				a.auditLog.Refusal(r.Context(), actorOf(r, name), "other_cluster", p)
+			}
+		}
 		infoOf(w).outcome = "other_cluster"
 		h.Set("Connection", "close") // A load balancer then picks a node again.
 		wire.WriteRefusal(w, p, wire.Identity{Cluster: cluster, Members: members})

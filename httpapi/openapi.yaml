@@ -2166,8 +2166,8 @@ components:
       type: object
       required: [kind, subject]
       properties:
-        kind: {type: string, description: '`pattern` if a guard''s pattern matches no route, `transaction` if `once` ran inside one, `hook` if the errors of a framework are not visible, `breaker` if a route refuses new keys, `issuer` if a reload changed the issuer of a node''s certificate in the last 24 hours, `node_certificate` if a gateway rejects such a certificate (requires the `gateway` or `operator` role, and is a problem instead of a hint), or `result` if a step''s result was omitted in the last 24 hours.'}
-        subject: {type: string, description: 'The pattern, function, framework, route, node, gateway, or step, in 1 to 256 bytes.'}
+        kind: {type: string, description: '`pattern` if a guard''s pattern matches no route, `transaction` if `once` ran inside one, `hook` if the errors of a framework are not visible, `breaker` if a route refuses new keys, `issuer` if a reload changed the issuer of a node''s certificate in the last 24 hours, `token` if a service used an expired or revoked token in that time, `node_certificate` if a gateway rejects such a certificate (requires the `gateway` or `operator` role, and is a problem instead of a hint), or `result` if a step''s result was omitted in the last 24 hours.'}
+        subject: {type: string, description: 'The pattern, function, framework, route, node, token, gateway, or step, in 1 to 256 bytes.'}
     ObservedCount:
       description: The requests with one result on a route that only observes.
       type: object

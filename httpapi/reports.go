@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
@@ -62,16 +63,31 @@ func visibleTo(caller Caller, status admin.ClusterStatus) admin.ClusterStatus {
 	return status
 }
 
-// withoutTenants removes the parts of a status that can name tenants or their customers.
+// withoutTenants removes the parts of a status that can name services, tenants, or their customers.
 func withoutTenants(status admin.ClusterStatus) admin.ClusterStatus {
 	status.Services = admin.Services{}
 	status.UnknownGroups = nil // A reason can contain any text.
 	status.Unmatched, status.UnconfirmedOrders.Latest, status.Members = nil, nil, slices.Clone(status.Members)
 	for i := range status.Members {
-		status.Members[i].Redis = nil
+		m := &status.Members[i]
+		m.Redis = nil
+		m.Findings = without(m.Findings, func(f admin.Finding) bool { return f.Kind == admin.FindingRefusedService })
+	}
+	status.Warnings = without(status.Warnings, func(w reports.Warning) bool { return w.Kind == reports.EndedToken })
+	status.Hints = without(status.Hints, func(text string) bool { return strings.HasPrefix(text, admin.EndedTokenHint) })
+	problems := without(status.Problems, func(text string) bool { return strings.HasPrefix(text, refusalPrefix) })
+	if len(problems) < len(status.Problems) {
+		status.Problems = append(problems, hiddenProblem)
 	}
 	return status
 }
+
+// without is like slices.DeleteFunc, but does not change list, which other callers receive too.
+func without[T any](list []T, hidden func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), hidden)
+}
+
+const hiddenProblem = "the cluster has a problem, which an operator can see"
 
 // healthOnly returns whether the cluster works, without routes, counts, or texts. It lists the fields that it keeps, so that
 // a new one stays hidden.
@@ -85,7 +101,7 @@ func healthOnly(s admin.ClusterStatus) admin.ClusterStatus {
 		visible.Members = append(visible.Members, admin.Member{ID: m.ID, Address: m.Address, Voter: m.Voter, Role: m.Role, MemberInfo: info})
 	}
 	if len(s.Problems) > 0 {
-		visible.Problems = []string{"the cluster has a problem, which an operator can see"}
+		visible.Problems = []string{hiddenProblem}
 	}
 	return visible
 }

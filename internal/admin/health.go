@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -287,6 +288,10 @@ var warningTexts = map[string]string{
 		"or an operator: return a small, plain value, such as an ID",
 }
 
+// EndedTokenHint begins the hint about reports.EndedToken, and is followed by the name of the token. It lacks
+// reports.HintWarning, which would let the holder of a revoked token change the health that the console shows.
+const EndedTokenHint = "in the last 24 hours, a service has used the expired or revoked token "
+
 // serverWarningTexts explains the warnings of gateways and nodes.
 var serverWarningTexts = map[string]string{
 	"breaker": "the circuit breaker of %q has refused new keys in the last minute, because your service failed or fell behind for at least one account; " +
@@ -312,6 +317,10 @@ func (s *ClusterStatus) checkRejectedCertificates() {
 func (s *ClusterStatus) explainWarnings() (hints []string) {
 	for _, w := range s.Warnings {
 		if w.Kind == nodeCertificate {
+			continue
+		}
+		if w.Kind == reports.EndedToken {
+			hints = append(hints, EndedTokenHint+strconv.Quote(w.Subject))
 			continue
 		}
 		text := cmp.Or(warningTexts[w.Kind], "a middleware warns about %q, and the log of its service says why")

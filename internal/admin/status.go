@@ -236,13 +236,14 @@ const (
 	FindingMissingKey      FindingKind = "missing_key"      // the node's files need an encryption key that it has only in memory
 	FindingOldGateway      FindingKind = "old_gateway"      // a gateway of an earlier release runs requests without the guard of their route
 	FindingEncryption      FindingKind = "encryption"       // the members have different encryption keys
+	FindingRefusedService  FindingKind = "refused_service"  // the nodes keep refusing a service, or the token of the gateway that reports it
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
 	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingMissingKey, FindingEncryption,
-	FindingAuthorize, FindingOldGateway, FindingDisksFull, FindingTablesDiffer,
+	FindingAuthorize, FindingOldGateway, FindingDisksFull, FindingTablesDiffer, FindingRefusedService,
 	nodeCertificate, // a gateway rejects the certificate of a node
 }
 

@@ -77,8 +77,8 @@ type Reported struct {
 // Warning describes a way in which a service has less protection than its code asks for, a route that refuses new keys,
 // or a certificate that callers may reject.
 type Warning struct {
-	Kind    string `json:"kind"`    // pattern, transaction, hook, result, breaker, issuer, or node_certificate; later clients can send others
-	Subject string `json:"subject"` // the pattern, the function, the framework, the step, the route, the node, or the gateway
+	Kind    string `json:"kind"`    // pattern, transaction, hook, result, breaker, issuer, token, or node_certificate; later clients can send others
+	Subject string `json:"subject"` // the pattern, the function, the framework, the step, the route, the node, the token, or the gateway
 }
 
 // HintWarning is the prefix of hints that warn that an operation can run twice.

@@ -20,6 +20,8 @@ const (
 	LostResult = "result"
 	// NewIssuer is the kind of warning that a node adds after a reload has changed the issuer of its API certificate.
 	NewIssuer = "issuer"
+	// EndedToken is the kind of warning that a node adds after a service has used a token that has expired or was revoked.
+	EndedToken = "token"
 	// NodeCertificate is the kind of the finding and of the warning of a gateway that rejects the certificate of a node.
 	NodeCertificate = "node_certificate"
 
@@ -102,7 +104,7 @@ func (s *Store) expire() time.Time {
 	}
 	maps.DeleteFunc(s.reloads, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= silence })
 	maps.DeleteFunc(s.warnings, func(w Warning, at time.Time) bool {
-		if w.Kind == NewIssuer { // Nothing repeats it.
+		if w.Kind == NewIssuer || w.Kind == EndedToken { // Nothing repeats them regularly.
 			return now.Sub(at) >= window
 		}
 		return now.Sub(at) >= silence

@@ -109,12 +109,12 @@ func TestWarningOfALostResultLastsADay(t *testing.T) {
 	})
 }
 
-func TestWarningOfANewIssuerLastsADay(t *testing.T) {
+func TestWarningsOfANodeLastADay(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		var node Store
-		_ = node.Report(t.Context(), Report{Warnings: []Warning{{Kind: NewIssuer, Subject: "n1"}}})
+		_ = node.Report(t.Context(), Report{Warnings: []Warning{{Kind: NewIssuer, Subject: "n1"}, {Kind: EndedToken, Subject: "shop"}}})
 		time.Sleep(window - time.Second)
-		if got := node.Recent().Warnings; len(got) != 1 {
+		if got := node.Recent().Warnings; len(got) != 2 {
 			t.Errorf("got %v before the day has ended", got)
 		}
 		time.Sleep(time.Second)

@@ -66,6 +66,7 @@ type node interface {
 	Done() <-chan struct{} // is closed when the node has stopped by itself
 	Err() error            // returns why it has stopped
 	SetFinding(kind admin.FindingKind, text string)
+	RepeatFinding(subject string, f admin.Finding)
 	ReloadTLS() error
 	SetEncryptionKeys(crypt.Ring) error
 	Shutdown(context.Context) error // hands over leadership and closes the node
@@ -263,6 +264,7 @@ func (s *nodeServer) openHandlers() error {
 			Routes:           s.node.Routes(),
 			Tokens:           s.clusterTokens(),
 			Reporter:         &s.reports,
+			RepeatFinding:    s.node.RepeatFinding,
 			Metrics:          s.metrics,
 			Tracer:           s.tracer,
 			Logger:           s.log,

@@ -59,6 +59,7 @@ func (n *fakeNode) Role() string                         { return "leader" }
 func (n *fakeNode) Done() <-chan struct{}                { return n.done }
 func (n *fakeNode) Err() error                           { return n.err }
 func (n *fakeNode) SetFinding(admin.FindingKind, string) {}
+func (n *fakeNode) RepeatFinding(string, admin.Finding)  {}
 func (n *fakeNode) SetEncryptionKeys(crypt.Ring) error   { return nil }
 func (n *fakeNode) ReloadTLS() error                     { return nil }
 func (n *fakeNode) Shutdown(ctx context.Context) error {
