@@ -41,6 +41,8 @@ type Config struct {
 
 	// IsNested reports whether a call comes from inside a protected operation. Such a call outlasts an outage. nil = none does.
 	IsNested func(context.Context) bool
+	// Unauthenticated is called whenever a node does not accept the token, even if another one does. It can be nil.
+	Unauthenticated func(node string)
 }
 
 func (c Config) withDefaults() Config {

@@ -115,6 +115,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 	if r.probe != nil {
 		r.probe(response)
 	}
+	if response.StatusCode == http.StatusUnauthorized && c.Unauthenticated != nil {
+		c.Unauthenticated(node)
+	}
 	role = response.Header.Get(wire.RoleHeader)
 	if r.batch != nil && response.ContentLength > limit {
 		return role, tooLong(node, limit)

@@ -93,11 +93,20 @@ func (g *standaloneGateway) open(context.Context) (err error) {
 		Service:    onced.DefaultService, // With an operator's token, it would otherwise look up the keys of all services.
 		Timeout:    g.settings.RequestTimeout,
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
+
+		Unauthenticated: g.noteUnauthenticated,
 	})
 	if err != nil {
 		return cli.Refuse(err)
 	}
 	return nil
+}
+
+// noteUnauthenticated reports that a node does not accept the gateway's token. The node cannot report that itself, because
+// it cannot tell the gateway from a stranger.
+func (g *standaloneGateway) noteUnauthenticated(node string) {
+	text := node + " keeps refusing this gateway's token as unknown, expired, or revoked; see docs/security.md#replace-a-token"
+	g.findings.Repeat(node, admin.Finding{Kind: admin.FindingRefusedService, Text: text})
 }
 
 func (g *standaloneGateway) openHandlers() error {
