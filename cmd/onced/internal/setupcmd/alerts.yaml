@@ -34,6 +34,13 @@ groups:
           description: |-
             If the cluster is healthy, a standalone gateway cannot reach it, or its API token was revoked.
             `curl http://GATEWAY:8482/readyz` shows the reason.
+      - alert: OncedServiceRefused
+        expr: onced_finding{kind="refused_service"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports that the nodes keep refusing a service."
+          description: |-
+            `onced status`, or a gateway's log, says why. The audit log names the machines.
       - alert: OncedGatewayRejectsCertificate
         expr: onced_finding{kind="node_certificate"} == 1
         for: 1m
