@@ -19,7 +19,7 @@ const (
 	// senderPatience limits the wait for a stored token, which delays the refusal. The next retry can still identify it.
 	senderPatience = 100 * time.Millisecond
 
-	otherClusterCause = "it sends the ID of another cluster, as after a restore; run onced reconnect, install the service's folder, and restart it"
+	otherClusterCause = "it sends the ID of another cluster, as after a restore; run onced reconnect, install its folder, and restart it"
 )
 
 // noteRefusal counts a refused request against its service, and returns the name of its token. It returns "" if the
