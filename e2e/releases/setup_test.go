@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -78,6 +80,44 @@ func TestSetupFolders(t *testing.T) {
 				t.Errorf("got %s, and then %s, with %d charges", first, retry, s.service.charges.Load())
 			}
 		})
+	}
+}
+
+// TestOldBackupWithOldFolder lets 1.3.0 charge and make a backup. The current commands then restore it, as in docs/production.md.
+func TestOldBackupWithOldFolder(t *testing.T) {
+	testenv.Processes(t)
+	host, old := withSetup.setupHost(), withSetup.build(t, withSetup.source(t))
+	s := newSite(t, current(t), unpack(t, withSetup.setupArchive()), []string{host + ":8481"})
+	s.replaceInFiles(rootMark, s.dir)
+	s.replaceInFiles(recordedUpstream, s.service.addr)
+	serve := func(onced string) *harness.Process {
+		return spawn(t, onced, "serve", "--config", s.path("etc/onced/onced.yaml"), "--http-addr", host+":8480", "--cluster-addr", host+":8481")
+	}
+	pay := func(onced string) response {
+		addr, health := freeAddr(t), freeAddr(t)
+		gateway := spawn(t, onced, "gateway", "--config", s.path("etc/onced/gateway.yaml"), "--gateway-addr", addr, "--http-addr", health)
+		defer gateway.Kill()
+		awaitReady(t, gateway, health, "/readyz")
+		return s.sendTo(addr, charge("").with("Authorization: Bearer sk_1", "Idempotency-Key: setup"))
+	}
+	node := serve(old.onced)
+	first := pay(old.onced)
+	_, err := run(s.dir, "bash", "-c", "source setup/env && "+old.onced+" backup old.backup")
+	must(t, err)
+	node.Kill()
+	must(t, os.RemoveAll(s.path("var/lib/onced")))
+
+	out := s.command("restore", "--encryption-key-file", s.path("setup/n1/encryption-keys"), "--data-dir", s.path("var/lib/onced"), "--node-id", "n1", s.path("old.backup"))
+	s.setUp("renew", "--new-key", "--restored", regexp.MustCompile(`[0-9a-f]{32}`).FindString(out))
+	s.command("install", s.path("setup/n1"))
+	serve(s.onced)
+	eventually(t, func() error {
+		_, err := run(s.dir, s.onced, "reconnect", "--setup", s.path("setup"))
+		return err
+	})
+	s.install()
+	if retry := pay(s.onced); first.Status != http.StatusCreated || !retry.replayed() || s.service.charges.Load() != 1 {
+		t.Errorf("got %s, and then %s, with %d charges", first, retry, s.service.charges.Load())
 	}
 }
 

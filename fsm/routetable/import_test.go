@@ -35,6 +35,7 @@ func TestImportedSettings(t *testing.T) {
 				source.expectClaim(guarded, true)
 				source.complete(source.reserve(payment(guarded, "k", "A")))
 				source.expectClaim(start, false)
+				source.expectClaim(as(routelist.ClaimWithdraw, changed), false)
 				source.pass(2 * routelist.ClaimMemory)
 				source.expectClaim(guarded, true) // The refused route is forgotten.
 

@@ -427,3 +427,20 @@ func TestNoKeyIsHidden(t *testing.T) {
 		}
 	}
 }
+
+// TestRefusedRouteWaitsForAnOperator asks once, as onced install does.
+func TestRefusedRouteWaitsForAnOperator(t *testing.T) {
+	w := newWorld(t)
+	old, next := route("shop", "account"), route("shop", "route")
+	next.Purpose = routelist.ClaimWait
+	w.expectClaim(old, true)
+	w.charge(old, "k")
+	w.expectClaim(next, false)
+	for _, want := range []bool{true, false} {
+		w.pass(50 * time.Minute)
+		w.expectClaim(old, true)
+		if kept := w.list().Find(next.Digest()) != nil; kept != want {
+			t.Fatalf("the refused route is kept: %t", kept)
+		}
+	}
+}

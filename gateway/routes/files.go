@@ -3,7 +3,10 @@ package routes
 import (
 	"fmt"
 	"maps"
+	"net/textproto"
 	"strings"
+
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced/gateway/internal/jwks"
 	"github.com/onced/onced/internal/usertext"
@@ -44,14 +47,19 @@ func readHeaders(path string) (map[string]string, error) {
 	headers := map[string]string{}
 	for i, line := range usertext.Lines(text) {
 		name, value, _ := strings.Cut(line, ":")
-		value = strings.TrimSpace(value)
+		name, value = textproto.CanonicalMIMEHeaderKey(strings.TrimSpace(name)), strings.TrimSpace(value)
 		switch {
 		case line == "":
-		case value == "" || strings.Contains(name, " ") || strings.ContainsAny(value[:1], `"'`):
+		case value == "" || !httpguts.ValidHeaderFieldName(name) || strings.ContainsAny(value[:1], `"'`):
 			return nil, fmt.Errorf("%s:%d: expected a header without quotes, such as Authorization: Bearer TOKEN", path, i+1)
+		case headers[name] != "":
+			return nil, fmt.Errorf("%s:%d: the header is there twice; remove the old one", path, i+1)
 		default:
 			headers[name] = value
 		}
+	}
+	if len(headers) == 0 {
+		return nil, fmt.Errorf("%s has no header", path)
 	}
 	return headers, nil
 }
