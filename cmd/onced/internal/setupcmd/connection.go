@@ -94,7 +94,8 @@ func (c connection) checkSource(service string) error {
 	if err != nil || digest(gatewayFile, text) == c.Read { // Another operator's machine can lack the file.
 		return nil
 	}
-	return fmt.Errorf("%s has changed, and the folder of %s has the earlier routes; first run onced connect %[2]s --config %[1]s", c.Routes, service)
+	return fmt.Errorf("%s has changed, and the folder of %s has the earlier routes; "+
+		"add --force to keep those, or first run: onced connect %[2]s --config %[1]s", c.Routes, service)
 }
 
 func (c connection) bytes() []byte {
