@@ -58,7 +58,8 @@ func (p *production) upgrade() {
 func (p *production) changeRoutes() {
 	p.operator.run("cp -r onced-setup stale; sed -i 's/{order:int}/{order}/' onced-setup/payments/gateway.yaml")
 	p.refused("onced routes accept", "onced deploy payments")
-	p.operator.run("cp stale/payments/gateway.yaml onced-setup/payments; echo '    - match: POST /refunds' >>routes.yaml")
+	p.operator.run("cp stale/payments/gateway.yaml onced-setup/payments")
+	p.operator.run("echo '    - {match: POST /refunds, lookup: \"GET /requests/{key}\", lookup_by_account: true}' >>routes.yaml")
 	p.refused("routes.yaml has changed", "onced deploy payments")
 	p.inline("onced connect payments --config routes.yaml")
 	p.inline("onced deploy payments")
