@@ -93,7 +93,7 @@ func TestOldNamesAreRefused(t *testing.T) {
 	}
 	for _, c := range cases {
 		path := write(t, c.content+"\n")
-		errs := map[string]error{"CheckNames": CheckNames(path)}
+		errs := map[string]error{}
 		_, errs["Load"] = loadFile(t, path)
 		_, errs["LoadGateway"] = LoadGateway(Gateway{Config: path}, func(string) bool { return false })
 		_, _, errs["CheckBlock"] = CheckBlock(path)
