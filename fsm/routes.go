@@ -32,8 +32,8 @@ const (
 	minLiveStep = 1_000
 	// idleMemory is how long an active route stays without live keys or gateways. It can still have unknown keys.
 	idleMemory = 30 * 24 * 3_600_000
-	// refusedMemory is how long a refused route stays, so that an operator can accept it although no gateway asks for it.
-	refusedMemory = 3_600_000
+	// operatorTime is how long an operator has to accept a route that no gateway asks for, and then to give it to the gateways.
+	operatorTime = 3_600_000
 	// seenKeyTime is how long a route counts as live after a node has seen one of its keys.
 	seenKeyTime = 30_000
 )
@@ -62,12 +62,12 @@ func (m Meta) RouteList() routelist.RouteList {
 type routeEditor struct {
 	routelist.RouteList // its Gap is that of Routes
 	losses              []string
-	keepsRefused        bool
+	awaitsGateways      bool // operatorTime applies
 }
 
 func editRoutes(m Meta) *routeEditor {
 	e := &routeEditor{RouteList: routelist.RouteList{Now: onced.Instant(m.Clock), Checked: true, Guards: m.FeatureLevel() >= GuardLevel}}
-	e.keepsRefused = m.FeatureLevel() >= admin.ServiceLevel
+	e.awaitsGateways = m.FeatureLevel() >= admin.ServiceLevel
 	if r := m.Routes; r != nil {
 		e.Routes, e.Gap, e.GapEnded, e.losses = slices.Clone(r.List), r.Gap, r.GapEnded, r.Losses
 	}
@@ -136,8 +136,8 @@ func (e *routeEditor) prune(idle onced.Instant) {
 		keep := onced.Instant(routelist.ClaimMemory.Milliseconds())
 		if s.Status == routelist.RouteActive {
 			keep = max(keep, idle)
-		} else if e.keepsRefused && s.RefusedAt != 0 {
-			keep = max(keep, min(idle, refusedMemory))
+		} else if e.awaitsGateways && s.RefusedAt != 0 {
+			keep = max(keep, min(idle, operatorTime))
 		}
 		return e.Now >= max(s.LiveUntil, s.Gap.Until, s.SeenAt+keep)
 	})
@@ -441,6 +441,10 @@ func (e *routeEditor) acceptGuards(s *routelist.RouteState, hidden []*routelist.
 			s.Replaces = e.known(s.Replaces, []string{old.ID})
 			old.Status, old.Gap, old.RefusedAt, old.UnguardedAt = routelist.RouteRetired, routelist.Gap{}, 0, 0
 		}
+	}
+	if e.awaitsGateways && s.IsGuarded() { // Without keys of its own, s would lose to the next claim of the old settings.
+		s.GuardedUntil = max(s.GuardedUntil, e.Now+operatorTime)
+		s.LiveUntil = max(s.LiveUntil, s.GuardedUntil)
 	}
 	return true
 }

@@ -179,6 +179,17 @@ func TestAcceptRemovedGuard(t *testing.T) {
 	}
 }
 
+// TestAcceptedGuardStays has a gateway that still runs the old settings, before any key has the new guard.
+func TestAcceptedGuardStays(t *testing.T) {
+	w, plain, guarded := withGuard(t, "pay")
+	w.complete(w.reserve(payment(guarded, "paid", "Z")))
+	changed := with(plain, routelist.SettingOncePer, "order as an integer")
+	w.expectClaim(as(routelist.ClaimWait, changed), false)
+	w.accept(false, changed)
+	w.expectClaim(guarded, false)
+	w.expectClaim(as(routelist.ClaimReload, changed), true)
+}
+
 // TestRetryAfterChangedGuard repeats a request from which the new guard reads another value. With the advice fix, the client
 // would use a new key and pay twice.
 func TestRetryAfterChangedGuard(t *testing.T) {
