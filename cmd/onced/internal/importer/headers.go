@@ -21,6 +21,8 @@ import (
 // droppedHeaders describe how the first response was sent, or contain credentials. Hop-by-hop headers are dropped too.
 var droppedHeaders = []string{"Content-Encoding", "Content-Length", "Date", "Set-Cookie", "WWW-Authenticate"}
 
+var requestHeaders = []string{"Host", "User-Agent", "Authorization", "Proxy-Authorization", "Cookie", "X-Api-Key"}
+
 // newResponse returns a response with the headers in the stored texts. Of two texts with the same header, the first one counts.
 func newResponse(status int, body []byte, stored ...[]byte) (*onced.Response, error) {
 	if status == http.StatusNoContent {
@@ -38,7 +40,7 @@ func newResponse(status int, body []byte, stored ...[]byte) (*onced.Response, er
 			switch {
 			case !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(pair[1]):
 				return nil, fmt.Errorf("the header %.40q has an invalid name or value", name)
-			case name == "Host" || name == "User-Agent": // A replay would reveal the request's credentials.
+			case slices.Contains(requestHeaders, name): // A replay would reveal the request's credentials.
 				return nil, errors.New(`"headers" is from a request; leave it out`)
 			case name == "Content-Encoding" && !utf8.Valid(body):
 				return nil, errors.New("the body is compressed; decompress it, and use onced import jsonl")

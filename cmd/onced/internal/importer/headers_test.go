@@ -23,6 +23,7 @@ func TestHeadersColumn(t *testing.T) {
 
 		table(`"Location"=>"/7"`):                                                   "is not a JSON object",
 		table(`{"Location":"/7\r\nSet-Cookie: s"}`):                                 "invalid name or value",
+		table(`{"authorization":"Bearer k"}`):                                       "is from a request",
 		table(`{"host":"shop","authorization":"Bearer k"}`):                         "is from a request",
 		strings.Replace(table(`{"Content-Encoding":"gzip"}`), "moved", `\x1f8b`, 1): "the body is compressed",
 		"key,response,headers,response_headers\n":                                   "two columns with the name headers",

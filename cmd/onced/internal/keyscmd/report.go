@@ -34,7 +34,7 @@ type reportFlags struct {
 	By        []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=TEXT" help:"What a column contains: {key}, a label such as {order}, or a text such as {tenant}:{key}."`
 	Succeeded []string `group:"Report" env:"-" and:"report" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows whose operation happened, or 'all'."`
 	Failed    []string `group:"Report" env:"-" sep:"none" placeholder:"COLUMN=VALUE" help:"Rows that show no operation, such as final declines and fees."`
-	Payment   string   `group:"Report" env:"-" placeholder:"COLUMN" help:"Column with the provider's ID of a payment, if each change of it has a row."`
+	Payment   string   `group:"Report" env:"-" placeholder:"COLUMN" help:"Column with the provider's ID of a payment, if each change of it has a row. In the status column, --failed must then name only refusals, and no fees."`
 	Remaining string   `group:"Report" env:"-" and:"list" placeholder:"FILE" help:"Write the keys that did not run, for --from."`
 	Covers    string   `group:"Report" env:"-" and:"list" placeholder:"START,END" help:"Times between which the report is complete."`
 	Unmatched int      `group:"Report" env:"-" placeholder:"N" help:"Accept up to N rows that match no key."`
