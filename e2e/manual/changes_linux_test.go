@@ -54,6 +54,7 @@ func TestInstallAsksTheCluster(t *testing.T) {
 	edit("")
 	s.want("onced routes accept", "sed -i 's/{order:int}/{order}/' routes.yaml; ! onced connect payments --config routes.yaml")
 	s.want("Accepted 1 change", regexp.MustCompile(`onced routes accept .*`).FindString(out)+" --yes")
+	s.await(" 503 ", curlGateway("/orders/8/pay", "click-3")) // The old settings do not return.
 	s.want("Next, run: onced deploy payments", "onced connect payments --config routes.yaml")
 	s.install(gatewayMachine, "payments")
 	s.processes[gatewayMachine].Signal(t, syscall.SIGHUP)

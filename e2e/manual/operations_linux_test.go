@@ -41,7 +41,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.run(1, "onced token new --tenant default --role metrics", "sha256:")
 	g.run(1, "onced token new --service billing", "billing/default gateway")
 	for _, command := range []string{
-		"onced init", "onced renew n2", "onced renew n3", "onced renew --days",
+		"onced init", "onced renew n2", "onced renew n3", "onced renew --days", "onced deploy nodes", "onced retire",
 		"onced connect billing", "onced connect reminders", "onced keys erase --service",
 	} {
 		g.command(command) // Package setupcmd, setup_linux_test.go, and TestSeveralServices test these.
@@ -93,6 +93,7 @@ func (g *guide) inspect() {
 	g.run(1, "onced keys list --all-tenants --digest", "order-42", "DIGEST", digest)
 	g.run(1, "onced keys get --tenant acme", "completed")
 	g.run(1, "onced keys list --label", "0 records")
+	g.run(1, "onced keys list --account", "order-42")
 }
 
 // settleKeys uses each way to settle a key for one of four unknown outcomes.

@@ -52,7 +52,6 @@ func TestSetupFolders(t *testing.T) {
 			s := newSite(t, current(t), unpack(t, r.setupArchive()), []string{host + ":8481"})
 			s.replaceInFiles(rootMark, s.dir)
 			secrets := s.secrets()
-			write(t, s.path("etc/onced/onced.yaml"), "log_level: warn\n"+s.read("etc/onced/onced.yaml"))
 			s.setUp("renew")
 			s.setUp("connect", "payments", "10.0.1.4", "--config", s.path("routes.yaml"))
 			s.setUp("connect", "billing", "--private")
@@ -100,16 +99,21 @@ func TestOldBackupWithOldFolder(t *testing.T) {
 		awaitReady(t, gateway, health, "/readyz")
 		return s.sendTo(addr, charge("").with("Authorization: Bearer sk_1", "Idempotency-Key: setup"))
 	}
+	_, err := run(s.dir, old.onced, "install", "setup/n1") // The recorded digests are for another directory.
+	must(t, err)
+	write(t, s.path("etc/onced/onced.yaml"), "log_level: warn\n"+s.read("etc/onced/onced.yaml"))
 	node := serve(old.onced)
 	first := pay(old.onced)
-	_, err := run(s.dir, "bash", "-c", "source setup/env && "+old.onced+" backup old.backup")
+	_, err = run(s.dir, "bash", "-c", "source setup/env && "+old.onced+" backup old.backup")
 	must(t, err)
 	node.Kill()
 	must(t, os.RemoveAll(s.path("var/lib/onced")))
 
 	out := s.command("restore", "--encryption-key-file", s.path("setup/n1/encryption-keys"), "--data-dir", s.path("var/lib/onced"), "--node-id", "n1", s.path("old.backup"))
 	s.setUp("renew", "--new-key", "--restored", regexp.MustCompile(`[0-9a-f]{32}`).FindString(out))
-	s.command("install", s.path("setup/n1"))
+	if out := s.command("install", s.path("setup/n1")); !strings.Contains(out, "Kept this machine's edits of onced.yaml") {
+		t.Errorf("install has printed:\n%s", out)
+	}
 	serve(s.onced)
 	eventually(t, func() error {
 		_, err := run(s.dir, s.onced, "reconnect", "--setup", s.path("setup"))

@@ -14,12 +14,16 @@ func TestAddAndRemoveMachines(t *testing.T) {
 	m.must(initCluster)
 	m.must(connectGateway)
 	m.edit("setup/payments-haproxy.cfg", "uri /health\n", "uri /up\n")
+	const own = "backend images\n\tserver img 10.0.9.1:8080 check\n"
+	m.write("setup/payments-haproxy.cfg", m.read("setup/payments-haproxy.cfg")+own)
+	m.edit("setup/payments-haproxy.cfg", "\tserver s1", "\t# the second rack\n\tserver s1")
+	m.edit("setup/payments-haproxy.cfg", "10.0.1.2:8080 check", "10.0.1.2:8080 check disabled")
 	secret := m.read("setup/payments/" + secretFile)
 	m.remove("setup/payments/"+connectionFile, "routes.yaml") // A folder of 1.3.0 lacks the first.
 
 	m.must(change + "shop-4.example fd00::5 --remove 10.0.1.1")
-	m.want("setup/payments-haproxy.cfg", "uri /up\n",
-		"\tserver s1 10.0.1.2:8080 check\n\tserver shop-4.example shop-4.example:8080 check\n\tserver fd00--5 [fd00::5]:8080 check\n\n",
+	m.want("setup/payments-haproxy.cfg", "uri /up\n", own,
+		"\t# the second rack\n\tserver s1 10.0.1.2:8080 check disabled\n\tserver fd00--5 [fd00::5]:8080 check\n\tserver shop-4.example shop-4.example:8080 check\n\n",
 		"\tserver fd00--5 [fd00::5]:8080 proto h2 track payments-live/fd00--5\n")
 	m.want("setup/prometheus/onced-gateways-payments.json", "10.0.1.2:8482", "shop-4.example:8482", "[fd00::5]:8482")
 	if strings.Contains(m.read("setup/payments-haproxy.cfg")+m.read("setup/prometheus/onced-gateways-payments.json"), "10.0.1.1") {
@@ -35,11 +39,13 @@ func TestChangeRoutes(t *testing.T) {
 	m := installed(t)
 	m.edit("setup/payments/gateway.yaml", "ca: ", "log_level: warn\nca: ")
 	m.write("routes.yaml", routesFile+"    - match: POST /export\n      timeout: 5m\n")
+	m.edit("setup/payments-haproxy.cfg", "timeout server 105s", "timeout server 2m")
+	m.edit("setup/payments-haproxy.cfg", "timeout client 105s", "timeout client 400000")
 	m.refuses("deploy payments --setup ROOT/setup", "routes.yaml has changed")
 	m.must(change + "--config ROOT/routes.yaml")
 	m.must("install ROOT/setup/payments")
 	m.want("etc/onced/gateway.yaml", "log_level: warn\n", "POST /export")
-	m.want("setup/payments-haproxy.cfg", "timeout client 375s", "timeout server 375s")
+	m.want("setup/payments-haproxy.cfg", "timeout client 400000", "timeout server 375s")
 
 	m.edit("setup/payments/gateway.yaml", "timeout: 5m", "timeout: 6m")
 	m.refuses(change+"--config ROOT/routes.yaml", "may have been edited there")
@@ -114,6 +120,11 @@ func TestRetire(t *testing.T) {
 	archives, _ := os.ReadDir(m.root + "/setup/retired")
 	m.want("setup/retired/"+archives[0].Name()+"/payments/"+secretFile, secret)
 	m.refuses("deploy payments --setup ROOT/setup", "has no service or node")
+
+	m.editTokens("gateway payments-2", "gateway renamed")
+	if out := m.must("retire payments-2 --setup ROOT/setup"); !strings.Contains(out, "STILL WORKS") {
+		t.Errorf("the output does not say that a token remains:\n%s", out)
+	}
 }
 
 // TestDeploy has stand-ins for scp and ssh. TestProduction in e2e/install has the real ones.
@@ -121,6 +132,8 @@ func TestDeploy(t *testing.T) {
 	m := installed(t)
 	m.must("connect billing --private --setup ROOT/setup fd00::11")
 	m.must("connect jobs --share billing --setup ROOT/setup")
+	m.write("setup/billing.bak/"+serviceFile, m.read("setup/billing/"+serviceFile))
+	m.write("setup/billing.bak/"+connectionFile, m.read("setup/billing/"+connectionFile))
 	for program, failure := range map[string]string{"scp": "$DOWN", "ssh": "$REFUSES"} {
 		m.write("bin/"+program, "#!/bin/sh\nshift 6\necho \"$*\" >>"+m.root+"/"+program+".log\ncase $* in *"+failure+"*) exit 1;; esac\n")
 		os.Chmod(m.root+"/bin/"+program, 0o700)

@@ -59,6 +59,7 @@ func (c *Connect) Run(a *cli.App) error {
 		"Dir": s.dir, "Service": c.Service, "Private": c.Private, "Share": c.Share, "Deploy": s.command(deploy), "Gateway": proxy != nil,
 		"Machines": strings.Join(d.Machines, ", "), "Removed": strings.Join(c.Remove, ", "), "Header": len(c.AuthProxy) > 0,
 		"Proxy": !bytes.Equal(proxy, oldProxy), "Port": portOf(proxy), "Layout": l, "Unit": l.numbered(gatewayProgram, "@"),
+		"Copied": d.copied,
 	}))
 	return err
 }
@@ -71,7 +72,8 @@ type draft struct {
 	service folder
 	files   files // outside of the service's folder
 	table   *tokens.Table
-	tenant  string // of the service's token
+	tenant  string   // of the service's token
+	copied  []string // the files that the routes name
 }
 
 // alreadyConnected is the advice for a service that has keys.

@@ -52,11 +52,22 @@ func (s *setup) readConnection(service string) (c connection, _ error) {
 	return c, err
 }
 
+// services returns the names of the services, without spare copies of their folders.
+func (s *setup) services() []string {
+	return slices.DeleteFunc(s.foldersWith(serviceFile), func(name string) bool {
+		variables, err := readFile(s.path(name, serviceFile))
+		return err == nil && !slices.Contains([]string{"", name}, valueOf(variables, "# service"))
+	})
+}
+
 // readService returns a service's folder, unless that is for another cluster.
 func (s *setup) readService(name string) (folder, connection, error) {
 	f, err := readFolder(s.path(name))
 	if err != nil {
 		return f, connection{}, err
+	}
+	if f.service != name {
+		return f, connection{}, fmt.Errorf("%s is not the folder of a service with that name", s.path(name))
 	}
 	if f.clusterID != s.clusterID {
 		return f, connection{}, fmt.Errorf("%s is for cluster %s; import its missing keys, and then run onced reconnect", s.path(name), f.clusterID)
@@ -95,7 +106,7 @@ func (c connection) checkSource(service string) error {
 		return nil
 	}
 	return fmt.Errorf("%s has changed, and the folder of %s has the earlier routes; "+
-		"add --force to keep those, or first run: onced connect %[2]s --config %[1]s", c.Routes, service)
+		"undo that, or first run: onced connect %[2]s --config %[1]s", c.Routes, service)
 }
 
 func (c connection) bytes() []byte {

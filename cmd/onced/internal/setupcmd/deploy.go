@@ -29,6 +29,9 @@ func (*Deploy) Help() string {
 // allNodes is the argument that stands for the folders of all nodes.
 const allNodes = "nodes"
 
+// sshFailed is the exit code of ssh if it has not run the command.
+const sshFailed = 255
+
 // delivery is a folder and one of its machines.
 type delivery struct{ folder, host string }
 
@@ -39,7 +42,7 @@ func (c *Deploy) Run(a *cli.App) error {
 		return cli.Refuse(err)
 	}
 	if len(c.Folder) == 0 {
-		c.Folder = append([]string{allNodes}, s.foldersWith(serviceFile)...)
+		c.Folder = append([]string{allNodes}, s.services()...)
 	}
 	var all []delivery
 	for _, name := range c.Folder {
@@ -70,7 +73,7 @@ func (c *Deploy) Run(a *cli.App) error {
 
 // deliveries returns those for an argument.
 func (c *Deploy) deliveries(s *setup, name string) (all []delivery, _ error) {
-	if !slices.Contains(s.foldersWith(serviceFile), name) {
+	if !slices.Contains(s.services(), name) {
 		for _, n := range s.nodes {
 			if name == allNodes || name == n.Name {
 				all = append(all, delivery{n.Name, n.host})
@@ -110,5 +113,9 @@ func (c *Deploy) deliver(a *cli.App, s *setup, d delivery) (reached bool, _ erro
 	if c.Force {
 		install += " --force"
 	}
-	return true, run("ssh", "-t", "--", d.host, fmt.Sprintf(`sh -c '%s; code=$?; rm -r %s; exit $code'`, install, remote))
+	err = run("ssh", "-t", "--", d.host, fmt.Sprintf(`sh -c 'trap "rm -r %s" EXIT; trap "exit 1" HUP INT TERM; %s'`, remote, install))
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == sshFailed {
+		fmt.Fprintf(a.Stderr, "warning: delete ~/%s on %s, which has secrets\n", remote, d.host)
+	}
+	return true, err
 }

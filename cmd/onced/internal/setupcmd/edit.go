@@ -51,7 +51,7 @@ func keepEmptyLines(block *yaml.Node, lines []string) {
 	for pair := range slices.Chunk(block.Content, 2) {
 		key := pair[0]
 		above := key.Line - 2 - len(slices.Collect(strings.Lines(key.HeadComment)))
-		if above > 0 && lines[above] == "" && key != block.Content[0] {
+		if above > 0 && above < len(lines) && lines[above] == "" && key != block.Content[0] {
 			key.HeadComment = "\n" + key.HeadComment
 		}
 	}
@@ -124,7 +124,7 @@ func withSettings(text []byte, pairs ...string) []byte {
 // settingOf returns the value of a setting in YAML, or "".
 func settingOf(text []byte, key string) (value string) {
 	var all map[string]yaml.Node
-	_ = yaml.Unmarshal(text, &all) // identify and install report invalid files.
+	_ = yaml.Unmarshal(text, &all) // readFolder and install report invalid files.
 	node := all[key]
 	_ = node.Decode(&value)
 	return value

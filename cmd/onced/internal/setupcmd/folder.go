@@ -1,9 +1,12 @@
 package setupcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"path/filepath"
 
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -22,6 +25,12 @@ func readFolder(dir string) (f folder, err error) {
 	if f.files, err = readFiles(dir); err != nil {
 		return f, err
 	}
+	for _, name := range []string{nodeFile, gatewayFile} {
+		if _, err := parseDocument(f.files[name]); err != nil && f.files[name] != nil {
+			_, _, explained := config.CheckBlock(filepath.Join(dir, name))
+			return f, cmp.Or(explained, err)
+		}
+	}
 	if err := f.identify(); err != nil {
 		return f, fmt.Errorf("%s: %w", dir, err)
 	}
@@ -31,14 +40,6 @@ func readFolder(dir string) (f folder, err error) {
 // identify sets the other fields from the files.
 func (f *folder) identify() (err error) {
 	node, service := f.files[nodeFile], f.files[serviceFile]
-	for _, name := range []string{nodeFile, gatewayFile} {
-		if f.files[name] == nil {
-			continue
-		}
-		if _, err := parseDocument(f.files[name]); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-	}
 	var installedFile string
 	switch {
 	case service != nil && node != nil:

@@ -28,7 +28,8 @@ func (c *Connect) addGateway(ctx context.Context, d *draft) error {
 	if err != nil {
 		return err
 	}
-	if old := next.routes; c.Config != "" {
+	old := next.routes
+	if c.Config != "" {
 		if next.routes, err = c.setRoutes(d); err != nil {
 			return err
 		}
@@ -37,7 +38,7 @@ func (c *Connect) addGateway(ctx context.Context, d *draft) error {
 		}
 	}
 	if err == nil {
-		d.files[haproxyFile(c.Service)], err = c.proxy(d, next.routes.WithoutFiles())
+		d.files[haproxyFile(c.Service)], err = c.proxy(d, next.routes.WithoutFiles(), old == nil)
 	}
 	return err
 }
@@ -47,7 +48,7 @@ func (c *Connect) setRoutes(d *draft) (*routes.Config, error) {
 	f, l := d.service.files, d.service.layout
 	r, err := readRoutes(c.Config, c.Service, l)
 	if err == nil {
-		err = r.copyFiles(f, l)
+		d.copied, err = r.copyFiles(f, l)
 	}
 	if err == nil && f[secretFile] == nil {
 		f[secretFile], err = d.gatewaySecret(d.tenant, d.table, r.settings)
@@ -60,7 +61,7 @@ func (c *Connect) setRoutes(d *draft) (*routes.Config, error) {
 		f[gatewayFile] = d.forGateway(render(gatewayFile, values{"Layout": l}))
 		f["gateway-token"] = []byte(valueOf(f[serviceFile], "ONCED_TOKEN") + "\n")
 	}
-	settings, _ := parseDocument(f[gatewayFile]) // identify has parsed it.
+	settings, _ := parseDocument(f[gatewayFile]) // readFolder has parsed it.
 	settings.set("gateway", r.node)
 	f[gatewayFile] = settings.bytes()
 	written := blockDigest(f[gatewayFile])

@@ -49,7 +49,7 @@ func (c *Init) Run(a *cli.App) error {
 	} else if err != nil {
 		return cli.Refuse(err)
 	}
-	if err := s.create(f); err != nil {
+	if err := s.create(f, c.Service); err != nil {
 		return errors.Join(err, os.RemoveAll(s.dir))
 	}
 	_, err = a.Stdout.Write(render("init.txt", values{
@@ -143,8 +143,8 @@ func (c *Init) addCluster(a *cli.App, f files, s *setup) (err error) {
 }
 
 // create fills the empty setup folder. The data directory comes last, so that no cluster exists without its secrets.
-func (s *setup) create(f files) error {
-	if err := s.save(f, "init"); err != nil {
+func (s *setup) create(f files, service string) error {
+	if err := s.save(f, strings.TrimSuffix("init --service "+service, " --service ")); err != nil {
 		return err
 	}
 	if err := giveToCaller(s.dir); err != nil || s.clusterID == "" {

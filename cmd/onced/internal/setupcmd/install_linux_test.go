@@ -67,7 +67,12 @@ func TestNewerFolderMayRemoveThings(t *testing.T) {
 	m.must("install ROOT/setup/n1")
 	m.write("setup/n1/tokens", before)
 	m.must("install ROOT/setup/n1")
-	m.must("retire payments --setup ROOT/setup")
+	m.write("setup/n1/tokens", before+"sha256:"+strings.Repeat("cd", 32)+" kiosk gateway kiosk\n")
+	m.must("install ROOT/setup/n1")
+	m.write("setup/n1/tokens", before) // That could as well be a copy from before the edit.
+	m.refuses("install ROOT/setup/n1", "it lacks the token of kiosk")
+	m.must("install ROOT/setup/n1 --force")
+	m.editTokens(`.* payments\n`, "")
 	if out := m.must("install ROOT/setup/n1"); !strings.Contains(out, `revoked: ["payments"]`) {
 		t.Errorf("the output does not name the revoked token:\n%s", out)
 	}
@@ -91,10 +96,11 @@ func TestInstallUsesTheRealParsers(t *testing.T) {
 	m := installed(t)
 	for _, c := range []struct{ file, old, next, want string }{
 		{"n1/onced.yaml", "node_id: n1\n", "node_id: n1\nelection_timeout: 1ms\n", "election_timeout: 1ms is out of range"},
-		{"n1/onced.yaml", "node_id: n1\n", "node_id: n1\nnode_id: n1\n", "already defined"},
+		{"n1/onced.yaml", "node_id: n1\n", "node_id: n1\nnode_id: n1\n", "node_id"},
 		{"n1/onced.yaml", "node_id: n1\n", "node_id: n1\nnotify_url: https://hooks.example\n", "notify_secret_file"},
 		{"n1/onced.yaml", "/tls.key", "/missing.key", "no such file"},
 		{"n1/onced.yaml", "encryption_key_file", "# encryption_key_file", "lacks the key"},
+		{"n1/onced.yaml", "node_id: n1\n", "node_id:\u00a0n1\n", "no-break space"},
 		{"n1/tokens", " gateway ", " gatway ", "tokens_file"},
 		{"n1/tls.key", m.read("setup/n1/tls.key"), m.read("setup/n2/tls.key"), "does not match"},
 		{"n1/secret", m.read("setup/n1/secret"), "short", "cluster_secret_file"},

@@ -1,6 +1,7 @@
 package setupcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/usertext"
 )
 
 // proxyMargin is by how much HAProxy's timeouts exceed the longest timeout of a route. It covers the longest wait, and the
@@ -51,7 +53,7 @@ func (s *setup) sitePort(service string) int {
 }
 
 // proxy returns HAProxy's file for a service. If it exists, it can have edits, so only its servers and timeouts change.
-func (c *Connect) proxy(d *draft, block routes.Config) ([]byte, error) {
+func (c *Connect) proxy(d *draft, block routes.Config, isNew bool) ([]byte, error) {
 	settings, err := routes.Compile(block, nil)
 	if err != nil {
 		return nil, err
@@ -59,7 +61,7 @@ func (c *Connect) proxy(d *draft, block routes.Config) ([]byte, error) {
 	timeout, grpc := int((block.LongestTimeout() + proxyMargin).Seconds()), strings.HasPrefix(block.Upstream, "h2c:")
 	path := d.path(haproxyFile(c.Service))
 	text, err := readFile(path)
-	if errors.Is(err, fs.ErrNotExist) || d.isNew {
+	if errors.Is(err, fs.ErrNotExist) || isNew {
 		header, err := c.accountHeader(settings.Account)
 		isIPv6 := func(host string) bool { return strings.Contains(host, ":") }
 		return render("haproxy.cfg", values{
@@ -70,7 +72,11 @@ func (c *Connect) proxy(d *draft, block routes.Config) ([]byte, error) {
 	} else if err != nil {
 		return nil, err
 	}
+	text = withServers(text, d.service.layout, slices.Concat(d.Machines, c.Remove), c.Address, c.Remove)
 	var needed []string
+	for _, host := range c.Address {
+		needed = append(needed, " "+d.service.layout.Address(host, gatewayPort))
+	}
 	if trustsHeader(settings.Account) {
 		needed = append(needed, "del-header "+settings.Account.Header+" ")
 	}
@@ -85,39 +91,45 @@ func (c *Connect) proxy(d *draft, block routes.Config) ([]byte, error) {
 			return nil, fmt.Errorf("%s lacks %q; to have it written again, move it aside, and repeat the command", path, strings.TrimSpace(rule))
 		}
 	}
-	return withTimeout(withServers(text, d.Machines, d.service.layout), timeout), nil
+	return withTimeout(text, timeout), nil
 }
 
-var (
-	serverLines = regexp.MustCompile(`(?m)(^[ \t]*server .*\n?)+`)
-	serverLine  = regexp.MustCompile(`^([ \t]*server +)(\S+) +(\S+)(.*)`)
-	timeoutLine = regexp.MustCompile(`(?m)^([ \t]*timeout (?:client|server) +)(\d+)s`)
-)
+var timeoutLine = regexp.MustCompile(`(?m)^([ \t]*timeout\s+(?:client|server)\s+)(\d+)(\w*)`)
 
-// withServers gives each backend a server for each host. A new one gets the options of the backend's first.
-func withServers(text []byte, hosts []string, l layout) []byte {
-	return serverLines.ReplaceAllFunc(text, func(old []byte) (next []byte) {
-		lines := strings.Split(string(old), "\n")
-		first := serverLine.FindStringSubmatch(lines[0])
-		for _, host := range hosts {
-			address := l.Address(host, gatewayPort)
-			name := strings.ReplaceAll(host, ":", "-")
-			if i := slices.IndexFunc(lines, func(line string) bool { return slices.Contains(strings.Fields(line), address) }); i >= 0 {
-				next = fmt.Appendln(next, lines[i])
-			} else if first != nil {
-				next = fmt.Appendln(next, first[1]+name, address+strings.Replace(first[4], "/"+first[2], "/"+name, 1))
-			}
+// withServers gives each added host a server beside those of a known one, and then takes out the removed ones.
+// It leaves all other servers alone.
+func withServers(text []byte, l layout, known, added, removed []string) []byte {
+	serverOf := func(host string) *regexp.Regexp {
+		return regexp.MustCompile(`(?mi)^([ \t]*server\s+)(\S+)\s+` + regexp.QuoteMeta(l.Address(host, gatewayPort)) + `\b(.*)\n`)
+	}
+	text = appendLine(text, "")
+	model := slices.IndexFunc(known, func(host string) bool { return serverOf(host).Match(text) })
+	for _, host := range added {
+		if model < 0 || serverOf(host).Match(text) {
+			continue
 		}
-		return next
-	})
+		first := serverOf(known[model])
+		text = first.ReplaceAllFunc(text, func(line []byte) []byte {
+			m, name := first.FindStringSubmatch(string(line)), strings.ReplaceAll(host, ":", "-")
+			options := strings.NewReplacer(" disabled", "", "/"+m[2], "/"+name).Replace(m[3]) // It can track its server in another backend.
+			return fmt.Appendln(nil, m[0]+m[1]+name, l.Address(host, gatewayPort)+options)
+		})
+	}
+	for _, host := range removed {
+		text = serverOf(host).ReplaceAll(text, nil)
+	}
+	return text[:len(text)-1]
 }
 
 // withTimeout raises the timeouts for requests to a number of seconds.
 func withTimeout(text []byte, seconds int) []byte {
 	return timeoutLine.ReplaceAllFunc(text, func(line []byte) []byte {
 		m := timeoutLine.FindSubmatch(line)
-		old, _ := strconv.Atoi(string(m[2]))
-		return fmt.Appendf(nil, "%s%ds", m[1], max(old, seconds))
+		old, err := usertext.ParseDuration(string(m[2]) + cmp.Or(string(m[3]), "ms"))
+		if err != nil || old.Seconds() >= float64(seconds) {
+			return line
+		}
+		return fmt.Appendf(nil, "%s%ds", m[1], seconds)
 	})
 }
 

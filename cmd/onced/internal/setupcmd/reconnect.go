@@ -26,7 +26,7 @@ func (c *Reconnect) Run(a *cli.App) error {
 	if err != nil {
 		return cli.Refuse(err)
 	}
-	services := s.foldersWith(serviceFile)
+	services := s.services()
 	if c.Service != "" {
 		services = []string{c.Service}
 	}
@@ -34,7 +34,7 @@ func (c *Reconnect) Run(a *cli.App) error {
 	var failures []error
 	oldID := ""
 	for _, service := range services { // One service must not keep the others from working again.
-		f, id, err := s.reconnect(a.Ctx, service)
+		f, id, err := s.reconnect(a, service)
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s was not reconnected: %w", service, err))
 			continue
@@ -56,7 +56,7 @@ func (c *Reconnect) Run(a *cli.App) error {
 }
 
 // reconnect returns the files of a service that change, and its cluster's ID until now.
-func (s *setup) reconnect(ctx context.Context, service string) (_ files, oldID string, _ error) {
+func (s *setup) reconnect(a *cli.App, service string) (_ files, oldID string, _ error) {
 	dir := s.path(service)
 	if !exists(dir + "/" + serviceFile) {
 		return nil, "", fmt.Errorf("%s lacks the service's files, and a new secret or tenant would hide its keys; "+
@@ -70,15 +70,13 @@ func (s *setup) reconnect(ctx context.Context, service string) (_ files, oldID s
 		return nil, "", fmt.Errorf("it has its keys in cluster %s, and cluster %s is no restore of it, so all retries would run again; "+
 			"restore a backup as in docs/production.md#restore-a-backup", old.clusterID, s.clusterID)
 	}
-	c, err := s.caller(old)
-	if err == nil {
-		err = s.checkToken(ctx, c.Token)
-	}
-	if err == nil { // A backup can be older than a change of the routes.
-		_, err = c.ask(ctx, nil)
-	}
-	if err != nil {
+	if err := s.checkToken(a.Ctx, valueOf(old.files[serviceFile], "ONCED_TOKEN")); err != nil {
 		return nil, "", err
+	}
+	if c, err := s.caller(old); err == nil && old.clusterID != s.clusterID { // A backup can be older than a change of the routes.
+		if _, err := c.ask(a.Ctx, nil); err != nil { // The machines can have other routes than the folder, which install checks.
+			fmt.Fprintf(a.Stderr, "warning: if the gateways run the routes in %s: %s\n", dir, cli.ErrorLine(err))
+		}
 	}
 
 	// serviceFile is written last, so that an interrupted command still finds the old ID in it.

@@ -22,9 +22,6 @@ type Retire struct {
 // retiredDir has the folders of retired services.
 const retiredDir = "retired"
 
-// retiredLine takes the place of a service's token in the tokens file.
-func retiredLine(service string) string { return "# Retired " + service + ":" }
-
 // Run revokes a service's tokens, and moves its files aside. Its keys stay until they expire.
 func (c *Retire) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
@@ -32,7 +29,7 @@ func (c *Retire) Run(a *cli.App) error {
 		return cli.Refuse(err)
 	}
 	folder, err := readFolder(s.path(c.Service))
-	if err == nil && folder.service != c.Service {
+	if err == nil && (folder.service != c.Service || !serviceName.MatchString(c.Service)) {
 		err = fmt.Errorf("%s is not a service", c.Service)
 	}
 	f := files{}
@@ -43,13 +40,13 @@ func (c *Retire) Run(a *cli.App) error {
 	if err := errors.Join(err, connErr); err != nil {
 		return cli.Refuse(err)
 	}
-	// The token in the folder can have another name.
-	own := fmt.Sprintf(`%x\s.*|\w+\s+\S+\s+\S+\s+%s(%s)?(\s.*)?`,
-		tokens.Digest(valueOf(folder.files[serviceFile], "ONCED_TOKEN")), c.Service, regexp.QuoteMeta(replacedSuffix))
-	lines := regexp.MustCompile(`(?m)^[ \t]*sha256:(` + strings.ReplaceAll(own, `\s`, `[ \t]`) + `)$`)
+	lines := regexp.MustCompile(`(?m)^[ \t]*sha256:\w+[ \t]+\S+[ \t]+\S+[ \t]+` + c.Service + `(` + regexp.QuoteMeta(replacedSuffix) + `)?([ \t].*)?$`)
 	for name, content := range f {
-		f[name] = lines.ReplaceAll(content, []byte(retiredLine(c.Service)+" $0"))
+		f[name] = lines.ReplaceAll(content, []byte("# Retired: $0"))
 	}
+	token := valueOf(folder.files[serviceFile], "ONCED_TOKEN")
+	remaining, _ := tokens.Parse(f[s.nodes[0].Name+"/tokens"]) // It was valid with those lines.
+	_, hasOtherName := remaining.Lookup(token)
 	hasGateway := folder.files[gatewayFile] != nil
 	if hasGateway { // An empty list replaces the copy on Prometheus's machine.
 		f[s.targetsFile(c.Service)] = []byte("[]\n")
@@ -66,6 +63,7 @@ func (c *Retire) Run(a *cli.App) error {
 	_, err = a.Stdout.Write(render("retire.txt", values{
 		"Service": c.Service, "Archive": archive, "Gateway": hasGateway, "Machines": strings.Join(conn.Machines, ", "),
 		"Layout": folder.layout, "Unit": folder.layout.numbered(gatewayProgram, "@"), "Deploy": s.command("deploy nodes"),
+		"Remains": hasOtherName || tokens.InCluster(token),
 	}))
 	return err
 }

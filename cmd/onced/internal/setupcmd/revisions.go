@@ -48,13 +48,13 @@ func (u *update) checkOrder(f folder) error {
 		sign = "it lacks the changes of " + installed
 	case u.returning() != "":
 		sign = "it brings back what an earlier installation has removed from " + u.returning()
-	case installed == "" && u.lostService() != "": // Without a revision, nothing else tells a removal from an older copy.
-		sign = "it lacks the token of " + u.lostService() + ", which onced retire has not removed"
+	case u.lostService(f) != "":
+		sign = "it lacks the token of " + u.lostService(f) + ", which onced retire has not removed"
 	}
 	if sign == "" {
 		return nil
 	}
-	return errors.New("this is an older copy of the folder, because " + sign + ". " +
+	return errors.New("this looks like an older copy of the folder, because " + sign + ". " +
 		"Repeat your change in the current setup folder. To go back on purpose, add --force")
 }
 
@@ -100,8 +100,9 @@ func (u *update) noteOrder(f folder, back bool) {
 	}
 }
 
-// lostService returns the name of a service whose last token the update removes although it is not retired, or "".
-func (u *update) lostService() string {
+// lostService returns the name of a service whose last token the update removes, or "". It returns none that a revision names,
+// because then the folder is newer than the service. Without that, nothing tells a removal from an older copy.
+func (u *update) lostService(f folder) string {
 	current, currentErr := tokens.Parse(u.current["tokens"])
 	next, nextErr := tokens.Parse(u.changed["tokens"])
 	if u.changed["tokens"] == nil || currentErr != nil || nextErr != nil {
@@ -112,8 +113,8 @@ func (u *update) lostService() string {
 		remains[c.Tenant] = true
 	}
 	for _, c := range current.Credentials() {
-		isRetired := bytes.Contains(u.changed["tokens"], []byte(retiredLine(strings.TrimSuffix(c.Name, replacedSuffix))))
-		if c.Roles == tokens.RoleGateway && !remains[c.Tenant] && !isRetired {
+		isNamed := bytes.Contains(f.files[revisionsFile], []byte(" "+strings.TrimSuffix(c.Name, replacedSuffix)+" at "))
+		if c.Roles == tokens.RoleGateway && !remains[c.Tenant] && !isNamed {
 			return c.Name
 		}
 	}

@@ -59,7 +59,8 @@ func readRoutes(path, service string, l layout) (r routeSource, err error) {
 
 // copyFiles adds the files that the routes name to a service's folder, and lets the block name their installed copies.
 // A file that this machine lacks can be in the folder from an earlier time, so that no secret has to lie beside the routes.
-func (r routeSource) copyFiles(folder files, l layout) error {
+// It returns the paths that it has copied.
+func (r routeSource) copyFiles(folder files, l layout) (copied []string, _ error) {
 	for option, written := range r.block.Files() {
 		name := "gateway-" + strings.ReplaceAll(strings.TrimSuffix(option, "_file"), "_", "-")
 		path, read := written, readFile
@@ -71,17 +72,18 @@ func (r routeSource) copyFiles(folder files, l layout) error {
 		}
 		switch content, err := read(path); {
 		case err == nil:
-			folder[name] = content
+			folder[name], copied = content, append(copied, path)
 		case !errors.Is(err, fs.ErrNotExist):
-			return fmt.Errorf("%s: %w", option, err)
+			return nil, fmt.Errorf("%s: %w", option, err)
 		case folder[name] == nil && path == written: // The service's machines have it, which install checks.
 			continue
 		case folder[name] == nil:
-			return fmt.Errorf("%s: %w", option, err)
+			return nil, fmt.Errorf("%s: %w", option, err)
 		}
 		setOption(r.node, option, l.SettingsDir()+"/"+name)
 	}
-	return nil
+	slices.Sort(copied)
+	return copied, nil
 }
 
 // setOption changes an option at any depth of a block.
@@ -101,7 +103,7 @@ func setOption(block *yaml.Node, option, value string) {
 // blockDigest returns the digest of the gateway block in a file.
 func blockDigest(settings []byte) string {
 	var file struct{ Gateway any }
-	_ = yaml.Unmarshal(settings, &file) // identify has parsed it.
+	_ = yaml.Unmarshal(settings, &file) // readFolder has parsed it.
 	text, _ := yaml.Marshal(file)
 	return digest("", text)
 }
