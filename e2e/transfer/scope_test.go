@@ -37,6 +37,8 @@ func TestImportRequiresTheScope(t *testing.T) {
 	run("redis", source, "--scope=billing").Want(t, rig.ExitDone, "1 added")
 	run("redis", source, "--pattern={scope}:{key}", "--match=billing:*").Want(t, rig.ExitDone, "1 added")
 
+	run("csv", file, "--scope=biling").Want(t, rig.ExitDone, `but none in "biling"`)
+
 	wantReplay := func(methods []string, method, key string) {
 		t.Helper()
 		options := client.Options{

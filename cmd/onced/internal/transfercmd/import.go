@@ -88,6 +88,9 @@ func (c *conversionFlags) conversion(a *cli.App, f *importFlags) (target importe
 	if target.Service = f.ChosenService(); err == nil && c.For == "gateway" {
 		target.Gateway, err = c.gatewayRoutes(a, f)
 	}
+	if err == nil && f.forMiddleware && c.Scope != nil && !f.DryRun {
+		warnOfUnseenScope(a, f.ClusterFlags, c.Scope)
+	}
 	return target, format, err
 }
 
