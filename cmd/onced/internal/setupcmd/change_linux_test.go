@@ -92,6 +92,8 @@ func TestFilesOfTheRoutesAreCopied(t *testing.T) {
 	m.write("private/headers", "Authorization: Bearer lookup-secret\n")
 	m.write("private/aws", awsProfiles)
 	m.must(connectGateway)
+	m.write("private/headers", "Authorization: Bearer changed\n")
+	m.refuses("deploy payments --setup ROOT/setup", "private/headers has changed")
 	m.remove("private") // as on another operator's machine
 	m.edit("routes.yaml", "# the service", "# changed")
 	m.must(connectGateway)
@@ -125,6 +127,29 @@ func TestRetire(t *testing.T) {
 	if out := m.must("retire payments-2 --setup ROOT/setup"); !strings.Contains(out, "STILL WORKS") {
 		t.Errorf("the output does not say that a token remains:\n%s", out)
 	}
+}
+
+func TestUndoRetire(t *testing.T) {
+	m := installed(t)
+	before := m.all()
+	m.must("retire payments --setup ROOT/setup")
+	m.must("install ROOT/setup/n1")
+	m.must("reconnect payments --setup ROOT/setup")
+	m.must("install ROOT/setup/n1")
+	m.must("install ROOT/setup/payments")
+	for path, content := range before {
+		if m.read(path) != content && !strings.HasSuffix(path, revisionsFile) && !strings.HasSuffix(path, recordFile) {
+			t.Errorf("%s has changed", path)
+		}
+	}
+}
+
+func TestConnectARetiredLibraryAgain(t *testing.T) {
+	m := newMachine(t)
+	for _, command := range []string{initCluster, "install ROOT/setup/payments", "retire payments --setup ROOT/setup", change, "install ROOT/setup/payments"} {
+		m.must(command)
+	}
+	m.want("etc/onced/"+serviceFile, m.token("payments"))
 }
 
 // TestDeploy has stand-ins for scp and ssh. TestProduction in e2e/install has the real ones.

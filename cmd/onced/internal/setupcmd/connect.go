@@ -77,7 +77,7 @@ type draft struct {
 }
 
 // alreadyConnected is the advice for a service that has keys.
-const alreadyConnected = "a new secret or tenant would hide its keys from retries. After a restore, use onced reconnect"
+const alreadyConnected = "a new secret or tenant would hide its keys from retries. After a restore or onced retire, use onced reconnect"
 
 // fill applies the arguments to d.
 func (c *Connect) fill(ctx context.Context, d *draft) (err error) {

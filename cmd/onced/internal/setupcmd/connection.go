@@ -17,10 +17,10 @@ const connectionFile = "connection.json"
 
 // connection is what onced connect remembers of its arguments.
 type connection struct {
-	Machines []string `json:"machines"`
-	Routes   string   `json:"routes,omitzero"`  // the absolute path of --config
-	Read     string   `json:"read,omitzero"`    // the digest of that file
-	Written  string   `json:"written,omitzero"` // the digest of the gateway block in the folder
+	Machines []string          `json:"machines"`
+	Routes   string            `json:"routes,omitzero"`  // the absolute path of --config
+	Read     map[string]string `json:"read,omitzero"`    // the digests of that file and of those that it names, by their paths
+	Written  string            `json:"written,omitzero"` // the digest of the gateway block in the folder
 }
 
 // readConnection takes the machines of a folder of 1.3.0 from Prometheus's targets.
@@ -76,6 +76,14 @@ func (s *setup) readService(name string) (folder, connection, error) {
 	return f, c, err
 }
 
+// healthAddresses returns those of the service's gateways.
+func (c connection) healthAddresses(l layout) (all []string) {
+	for _, host := range c.Machines {
+		all = append(all, l.Address(host, healthPort))
+	}
+	return all
+}
+
 // change adds and removes machines.
 func (c *connection) change(add, remove []string) error {
 	index := func(host string) int {
@@ -99,14 +107,26 @@ func (c *connection) change(add, remove []string) error {
 	return nil
 }
 
-// checkSource returns an error if the file with the routes has changed since the folder was written.
-func (c connection) checkSource(service string) error {
-	text, err := usertext.Read(c.Routes)
-	if err != nil || digest(gatewayFile, text) == c.Read { // Another operator's machine can lack the file.
-		return nil
+// sourceDigest returns the digest of the routes or of a file that they name, or "" if this machine lacks the file.
+func (c connection) sourceDigest(path string) string {
+	content, err := usertext.ReadBytes(path, usertext.MaxSize)
+	switch {
+	case err != nil:
+		return ""
+	case path == c.Routes:
+		return digest(gatewayFile, content)
 	}
-	return fmt.Errorf("%s has changed, and the folder of %s has the earlier routes; "+
-		"undo that, or first run: onced connect %[2]s --config %[1]s", c.Routes, service)
+	return digest("", content)
+}
+
+// checkSource returns an error if the routes or their files have changed since the folder was written.
+func (c connection) checkSource(service string) error {
+	for path, read := range c.Read {
+		if now := c.sourceDigest(path); now != "" && now != read {
+			return fmt.Errorf("%s has changed since the folder of %s was written; undo that, or first run: onced connect %[2]s --config %s", path, service, c.Routes)
+		}
+	}
+	return nil
 }
 
 func (c connection) bytes() []byte {

@@ -15,13 +15,11 @@ func (c *Connect) addGateway(ctx context.Context, d *draft) error {
 	if len(d.Machines) == 0 {
 		return errors.New("a gateway needs the address of at least one machine; to end the service, use onced retire")
 	}
-	var health []string
-	for _, host := range d.Machines {
-		address := d.service.layout.Address(host, healthPort)
+	health := d.healthAddresses(d.service.layout)
+	for _, address := range health {
 		if err := d.checkUnused(c.Service, address); err != nil {
 			return err
 		}
-		health = append(health, address)
 	}
 	d.files[d.targetsFile(c.Service)] = d.targets("onced-gateway", health)
 	next, err := d.caller(d.service)
@@ -68,7 +66,10 @@ func (c *Connect) setRoutes(d *draft) (*routes.Config, error) {
 	if old != nil && !c.Force && !slices.Contains([]string{d.Written, written}, blockDigest(old)) {
 		return nil, fmt.Errorf("the routes in %s may have been edited there; copy any edits to %s, and add --force", d.path(c.Service, gatewayFile), c.Config)
 	}
-	d.Routes, d.Read, d.Written = r.path, digest(gatewayFile, r.text), written
+	d.Routes, d.Written, d.Read = r.path, written, map[string]string{}
+	for _, path := range append([]string{r.path}, d.copied...) {
+		d.Read[path] = d.sourceDigest(path)
+	}
 	return r.block, nil
 }
 

@@ -16,11 +16,11 @@ import (
 
 // Reconnect is the command onced reconnect.
 type Reconnect struct {
-	Service string `arg:"" optional:"" help:"Name of a service whose folder is in the setup folder. Without one, all services."`
+	Service string `arg:"" optional:"" help:"Name of a service whose folder is in the setup folder. Without one, all services. A retired one comes back."`
 	SetupFlag
 }
 
-// Run gives the services' files the cluster's current ID and addresses. It changes nothing else.
+// Run gives the services' files the cluster's current ID and addresses, or undoes a retirement.
 func (c *Reconnect) Run(a *cli.App) error {
 	s, err := openCluster(c.Setup)
 	if err != nil {
@@ -28,6 +28,12 @@ func (c *Reconnect) Run(a *cli.App) error {
 	}
 	services := s.services()
 	if c.Service != "" {
+		if retired, err := s.bringBack(c.Service); err != nil {
+			return err
+		} else if retired {
+			fmt.Fprintf(a.Stdout, "%s is no longer retired. Next, run: %s\n", c.Service, s.command("deploy nodes "+c.Service))
+			return nil
+		}
 		services = []string{c.Service}
 	}
 	var done []string

@@ -32,8 +32,8 @@ func (c *ReplaceToken) Run(a *cli.App) error {
 	if err := s.save(f, "token replace "+c.Service); err != nil {
 		return err
 	}
-	_, err = a.Stdout.Write(render("replace.txt", values{
-		"Service": c.Service, "Revoked": c.RevokeOld, "Nodes": s.command("deploy nodes"), "Deploy": s.command("deploy nodes " + c.Service),
+	_, err = a.Stdout.Write(render("replace.txt", values{ // The service comes first, in case it lacks the new token.
+		"Service": c.Service, "Revoked": c.RevokeOld, "Nodes": s.command("deploy " + c.Service + " nodes"), "Deploy": s.command("deploy nodes " + c.Service),
 		"Revoke": s.command("token replace " + c.Service + " --revoke-old"),
 	}))
 	return err

@@ -1,11 +1,14 @@
 package setupcmd
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +24,9 @@ type Retire struct {
 
 // retiredDir has the folders of retired services.
 const retiredDir = "retired"
+
+// retiredMark turns a line of the tokens file into a comment.
+const retiredMark = "# Retired: "
 
 // Run revokes a service's tokens, and moves its files aside. Its keys stay until they expire.
 func (c *Retire) Run(a *cli.App) error {
@@ -42,28 +48,74 @@ func (c *Retire) Run(a *cli.App) error {
 	}
 	lines := regexp.MustCompile(`(?m)^[ \t]*sha256:\w+[ \t]+\S+[ \t]+\S+[ \t]+` + c.Service + `(` + regexp.QuoteMeta(replacedSuffix) + `)?([ \t].*)?$`)
 	for name, content := range f {
-		f[name] = lines.ReplaceAll(content, []byte("# Retired: $0"))
+		f[name] = lines.ReplaceAll(content, []byte(retiredMark+"$0"))
 	}
 	token := valueOf(folder.files[serviceFile], "ONCED_TOKEN")
 	remaining, _ := tokens.Parse(f[s.nodes[0].Name+"/tokens"]) // It was valid with those lines.
 	_, hasOtherName := remaining.Lookup(token)
 	hasGateway := folder.files[gatewayFile] != nil
+	archive := retiredDir + "/" + c.Service + "." + time.Now().UTC().Format("20060102T150405")
 	if hasGateway { // An empty list replaces the copy on Prometheus's machine.
 		f[s.targetsFile(c.Service)] = []byte("[]\n")
 	}
-	archive := s.path(retiredDir, c.Service+"-"+time.Now().UTC().Format("20060102T150405"))
-	if err := errors.Join(os.MkdirAll(archive, 0o700), s.save(f, "retire "+c.Service)); err != nil {
+	f[c.Service+"/"+connectionFile] = conn.bytes()
+	if err := s.save(f, "retire "+c.Service); err != nil {
 		return err
 	}
-	for _, name := range []string{haproxyFile(c.Service), c.Service} {
-		if err := os.Rename(s.path(name), archive+"/"+name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+	if err := moveService(c.Service, s.dir, s.path(archive)); err != nil {
+		return err
 	}
 	_, err = a.Stdout.Write(render("retire.txt", values{
-		"Service": c.Service, "Archive": archive, "Gateway": hasGateway, "Machines": strings.Join(conn.Machines, ", "),
+		"Service": c.Service, "Archive": s.path(archive), "Undo": s.command("reconnect " + c.Service), "Gateway": hasGateway, "Machines": strings.Join(conn.Machines, ", "),
 		"Layout": folder.layout, "Unit": folder.layout.numbered(gatewayProgram, "@"), "Deploy": s.command("deploy nodes"),
 		"Remains": hasOtherName || tokens.InCluster(token),
 	}))
 	return err
+}
+
+// moveService moves a service's folder and its file for HAProxy.
+func moveService(service, from, to string) error {
+	err := os.MkdirAll(to, 0o700)
+	for _, name := range []string{haproxyFile(service), service} {
+		if err == nil && exists(filepath.Join(from, name)) {
+			err = os.Rename(filepath.Join(from, name), filepath.Join(to, name))
+		}
+	}
+	return err
+}
+
+// archiveOf returns the folder that the last retirement of a service has written, or "".
+func (s *setup) archiveOf(service string) string {
+	paths, _ := fs.Glob(os.DirFS(s.dir), retiredDir+"/"+service+".*/"+service) // An invalid name has none.
+	if len(paths) == 0 {
+		return ""
+	}
+	return filepath.Dir(slices.Max(paths))
+}
+
+// bringBack undoes the retirement of a service, and reports whether there was one.
+func (s *setup) bringBack(service string) (bool, error) {
+	if archive := s.archiveOf(service); archive != "" && !exists(s.path(service)) {
+		if err := moveService(service, s.path(archive), s.dir); err != nil {
+			return false, err
+		}
+	}
+	variables, _ := readFile(s.path(service, serviceFile)) // reconnect reports a missing file.
+	line := fmt.Appendf(nil, "sha256:%x", tokens.Digest(valueOf(variables, "ONCED_TOKEN")))
+	retired, f := append([]byte(retiredMark), line...), files{}
+	if _, err := s.readTokens(f); err != nil || !bytes.Contains(f[s.nodes[0].Name+"/tokens"], retired) {
+		return false, err
+	}
+	for name, content := range f {
+		f[name] = bytes.ReplaceAll(content, retired, line)
+	}
+	folder, folderErr := readFolder(s.path(service))
+	conn, err := s.readConnection(service)
+	if err := errors.Join(folderErr, err); err != nil {
+		return false, err
+	}
+	if folder.files[gatewayFile] != nil {
+		f[s.targetsFile(service)] = s.targets("onced-gateway", conn.healthAddresses(folder.layout))
+	}
+	return true, s.save(f, "reconnect "+service)
 }

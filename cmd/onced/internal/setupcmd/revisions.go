@@ -27,7 +27,10 @@ func (s *setup) save(f files, command string) error {
 		if old, _ := readFile(s.path(name)); bytes.Equal(old, f[name]) || folder == "." || folder == "prometheus" {
 			continue
 		}
-		history, _ := readFile(s.path(folder, revisionsFile)) // A folder of 1.3.0 has none.
+		history, err := readFile(s.path(folder, revisionsFile))
+		if err != nil { // The folder is new, or from 1.3.0. Its machines can know a retired one with its name.
+			history, _ = readFile(s.path(s.archiveOf(folder), folder, revisionsFile))
+		}
 		f[folder+"/"+revisionsFile] = appendLine(history, revision)
 	}
 	return f.write(s.dir)
@@ -86,15 +89,17 @@ func (u *update) returning() string {
 	return ""
 }
 
-// noteOrder records the folder's revision, and the secrets that it replaces. After a step back, those may return.
+// noteOrder records the folder's revision. If an edit has left that as it was, it records the secrets that the edit replaces.
+// After a step back, those may return.
 func (u *update) noteOrder(f folder, back bool) {
+	isEdit := u.record[u.revisionKey] == f.revision() && !back
 	u.record[u.revisionKey] = f.revision()
 	for name := range u.changed {
 		for d := range secretsIn(name, u.current[name]) {
-			if back {
-				delete(u.record, d)
-			} else {
+			if isEdit {
 				u.record[d] = name
+			} else {
+				delete(u.record, d)
 			}
 		}
 	}

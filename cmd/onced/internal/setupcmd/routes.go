@@ -18,8 +18,7 @@ import (
 
 // routeSource is the file in --config, which can be in Git. It has only a gateway block.
 type routeSource struct {
-	path     string // absolute
-	text     []byte
+	path     string     // absolute
 	node     *yaml.Node // the block with its comments
 	block    *routes.Config
 	settings *routes.Settings
@@ -31,8 +30,8 @@ func readRoutes(path, service string, l layout) (r routeSource, err error) {
 		return r, err
 	}
 	r.path, _ = filepath.Abs(path) // The file was just read.
-	r.text, _ = usertext.Read(path)
-	d, err := parseDocument(r.text)
+	text, _ := usertext.Read(path)
+	d, err := parseDocument(text)
 	if err != nil { // A pipe is empty the second time.
 		return r, fmt.Errorf("--config: %s is not a regular file with a gateway block", path)
 	}

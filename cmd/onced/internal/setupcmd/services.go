@@ -25,7 +25,7 @@ const chooseKeys = "choose whose keys and orders %s uses. With --private, it has
 func (c *Connect) credential(s *setup, others []tokens.Credential, known []routelist.RouteState) (tokens.Credential, error) {
 	own := tokens.Credential{Name: c.Service, Tenant: c.Service, Roles: tokens.RoleGateway}
 	tenants := map[string]string{} // by the names that --share takes
-	for _, service := range s.foldersWith(serviceFile) {
+	for _, service := range s.services() {
 		tenants[service] = "" // unknown, if the cluster stores its token
 	}
 	if slices.ContainsFunc(known, func(r routelist.RouteState) bool { return r.Private == "" }) { // A gateway in a node has no token.
