@@ -181,9 +181,10 @@ func TestAcceptRemovedGuard(t *testing.T) {
 
 // TestAcceptedGuardStays has a gateway that still runs the old settings, before any key has the new guard.
 func TestAcceptedGuardStays(t *testing.T) {
-	w, plain, guarded := withGuard(t, "pay")
+	w, plain := newWorld(t), route("pay", "account")
+	guarded, changed := with(plain, routelist.SettingOncePer, "order"), with(plain, routelist.SettingOncePer, "order as an integer")
+	w.expectClaim(guarded, true)
 	w.complete(w.reserve(payment(guarded, "paid", "Z")))
-	changed := with(plain, routelist.SettingOncePer, "order as an integer")
 	w.expectClaim(as(routelist.ClaimWait, changed), false)
 	w.accept(false, changed)
 	w.expectClaim(guarded, false)
