@@ -67,7 +67,9 @@ func TestRefusedServices(t *testing.T) {
 		c.Must(n.Get(t.Context(), "/readyz", nil))
 		c.Must(n.Get(t.Context(), "/healthz", nil))
 	}
-	c.Must(rig.ContainsAll(c.Read(c.Nodes[0].Log), "keep refusing the service", "who=billing", "verb=other_cluster"))
+	rig.Eventually(t, func() error { // Another node can have reached its third count first.
+		return rig.ContainsAll(c.Read(c.Nodes[0].Log), "keep refusing the service", "who=billing", "verb=other_cluster")
+	})
 	p.load = everydayCalls
 	for _, job := range []string{"onced", "onced-gateway"} {
 		p.waitForData(`ALERTS{alertstate="firing", alertname="OncedServiceRefused", job="` + job + `"}`)
