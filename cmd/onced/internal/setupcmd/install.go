@@ -22,7 +22,8 @@ type Install struct {
 
 // Help returns the details for --help.
 func (*Install) Help() string {
-	return "The command copies the settings, and the files that they name. It refuses invalid files, routes that the cluster would refuse, and an older copy of the folder. " +
+	return "The command copies the settings, and the files that they name. " +
+		"It refuses invalid files, routes that the cluster would refuse, and an older copy of the folder. " +
 		"It keeps a file that you have edited on this machine, and refuses if the folder has changed it too. " +
 		"In a file that it keeps, it still updates the cluster's ID and addresses."
 }

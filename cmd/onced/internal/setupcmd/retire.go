@@ -46,7 +46,8 @@ func (c *Retire) Run(a *cli.App) error {
 	if err := errors.Join(err, connErr); err != nil {
 		return cli.Refuse(err)
 	}
-	lines := regexp.MustCompile(`(?m)^[ \t]*sha256:\w+[ \t]+\S+[ \t]+\S+[ \t]+` + c.Service + `(` + regexp.QuoteMeta(replacedSuffix) + `)?([ \t].*)?$`)
+	names := c.Service + `(` + regexp.QuoteMeta(replacedSuffix) + `)?`
+	lines := regexp.MustCompile(`(?m)^[ \t]*sha256:(\S+[ \t]+){3}` + names + `([ \t].*)?$`) // The name follows the tenant and the roles.
 	for name, content := range f {
 		f[name] = lines.ReplaceAll(content, []byte(retiredMark+"$0"))
 	}

@@ -22,16 +22,22 @@ const revisionsFile = "revisions"
 // save writes files to the setup folder, and adds a revision to each folder of a machine that they change.
 func (s *setup) save(f files, command string) error {
 	revision := fmt.Sprintf("onced %s at %s (%s)", command, time.Now().UTC().Format(time.RFC3339), rand.Text()[:10])
-	for _, name := range f.names() {
-		folder := path.Dir(name)
-		if old, _ := readFile(s.path(name)); bytes.Equal(old, f[name]) || folder == "." || folder == "prometheus" {
-			continue
+	changed := map[string]bool{}
+	for name, content := range f {
+		if old, _ := readFile(s.path(name)); !bytes.Equal(old, content) {
+			changed[path.Dir(name)] = true
 		}
-		history, err := readFile(s.path(folder, revisionsFile))
-		if err != nil { // The folder is new, or from 1.3.0. Its machines can know a retired one with its name.
-			history, _ = readFile(s.path(s.archiveOf(folder), folder, revisionsFile))
+	}
+	delete(changed, ".")
+	delete(changed, "prometheus")
+	for folder := range changed {
+		name := folder + "/" + revisionsFile
+		history, err := readFile(s.path(name))
+		if err != nil { // A new node continues the history of its model, and a new service that of a retired one with its name.
+			history, _ = readFile(s.path(s.archiveOf(folder), name))
+			history = append(history, f[name]...)
 		}
-		f[folder+"/"+revisionsFile] = appendLine(history, revision)
+		f[name] = appendLine(history, revision)
 	}
 	return f.write(s.dir)
 }

@@ -1,5 +1,5 @@
 # The settings of a gateway. See docs/settings.md and docs/routes.md.
-# onced reconnect and onced install replace the next two lines.
+# onced connect replaces the gateway block. onced reconnect and onced install replace the next two lines.
 cluster_id:
 nodes:
 ca: {{.Layout.SettingsDir}}/ca.crt
@@ -7,5 +7,3 @@ token_file: {{.Layout.SettingsDir}}/gateway-token
 gateway_secret_file: {{.Layout.SettingsDir}}/gateway-secret
 gateway_addr: 0.0.0.0:{{.Layout.Port 8080}}
 http_addr: 0.0.0.0:{{.Layout.Port 8482}}
-# onced connect replaces the following block.
-gateway:
