@@ -25,7 +25,7 @@ gateway:
 // TestPayouts in e2e/frameworks covers the Java client.
 func (s *site) installClients() shell {
 	h := host(s.t, s.t.TempDir())
-	h.run("cp %q/1.3.0/onced-* %q/e2e/install/testdata/* .; echo {} >package.json; python3 -m venv venv", s.dist, s.repository)
+	h.run("cp %q/1.3.0/onced-* %q/e2e/install/testdata/pay.* .; echo {} >package.json; python3 -m venv venv", s.dist, s.repository)
 	h.run("export npm_config_offline=true\n%s", s.documented("Node.js"))
 	h.expect("...onced@1.3.0", `node -e 'require("onced"); import("onced/fetch-once")'; npm ls`)
 	h.run("export PIP_NO_INDEX=1; . venv/bin/activate\n%s", s.documented("Python"))
