@@ -187,7 +187,6 @@ func TestAlertArrives(t *testing.T) {
 	s.background("prometheus-alertmanager", "--config.file", "onced-setup/prometheus/alertmanager.yml", "--storage.path", "alerts",
 		"--web.listen-address", s.network+"22:9093", "--cluster.listen-address=", "--log.level", "warn")
 	s.await("OK", "curl -s http://10.0.0.22:9093/-/ready")
-	s.background("prometheus", "--config.file", "onced-setup/prometheus/prometheus.yml", "--web.listen-address", s.network+"22:9090",
-		"--rules.alert.resend-delay", "1s", "--log.level", "warn")
+	s.startPrometheus()
 	s.await(s.network+"1:8480 does not respond", "cat message")
 }

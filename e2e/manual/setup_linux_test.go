@@ -339,11 +339,17 @@ func TestSetupProxyAndAlerts(t *testing.T) {
 	s.want(" 401", send+"10.0.0.32")
 
 	s.want("", "sed -i -e 's/15s/1s/' -e '/^alerting:/,/targets/d' onced-setup/prometheus/prometheus.yml")
-	s.background("prometheus", "--config.file", "onced-setup/prometheus/prometheus.yml", "--web.listen-address", s.network+"22:9090")
+	s.startPrometheus()
 	const query = "curl -s http://10.0.0.22:9090/api/v1/query --data-urlencode "
 	s.await(`"1"]`, query+`'query=sum(up{job="onced",namespace="onced"})'`)
 	s.await(`"2"]`, query+`'query=sum(up{job="onced-gateway",namespace="onced"})'`)
 	s.want("OncedNoLeader", "curl -s http://10.0.0.22:9090/api/v1/rules")
+}
+
+// startPrometheus runs the generated settings. Debian's default for the data is one directory for all tests.
+func (s *site) startPrometheus() {
+	s.background("prometheus", "--config.file", "onced-setup/prometheus/prometheus.yml", "--web.listen-address", s.network+"22:9090",
+		"--storage.tsdb.path", "metrics", "--rules.alert.resend-delay", "1s", "--log.level", "warn")
 }
 
 // background runs a program until the test ends.
