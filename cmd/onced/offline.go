@@ -36,8 +36,9 @@ Next steps, as in docs/production.md#restore-a-backup:
      use the new cluster before it has the missing keys.
   2. Move the data directory of each other node aside, and keep it: it may have
      keys that this node lacks.
-  3. Give all nodes the new ID, with onced renew --restored ID and onced deploy.
-     Without a setup folder, use --cluster-id, and --replace with their own names.
+  3. Give all nodes the new ID, with onced renew --restored ID and
+     onced deploy nodes. Without a setup folder, use --cluster-id, and --replace
+     with their own names.
   4. Start the nodes, and import the missing keys. Commands need the new ID too.
   5. Only then give gateways and clients the new ID, with onced reconnect or in
      their cluster_id, and start the callers of step 1.
