@@ -346,7 +346,7 @@ func TestSetupProxyAndAlerts(t *testing.T) {
 	s.want("OncedNoLeader", "curl -s http://10.0.0.22:9090/api/v1/rules")
 }
 
-// startPrometheus runs the generated settings. Debian's default for the data is one directory for all tests.
+// startPrometheus runs Prometheus with the generated settings. It gets its own data directory, because all tests would share Debian's default.
 func (s *site) startPrometheus() {
 	s.background("prometheus", "--config.file", "onced-setup/prometheus/prometheus.yml", "--web.listen-address", s.network+"22:9090",
 		"--storage.tsdb.path", "metrics", "--rules.alert.resend-delay", "1s", "--log.level", "warn")

@@ -123,8 +123,8 @@ func (c connection) sourceDigest(path string) string {
 func (c connection) checkSource(service string) error {
 	for path, read := range c.Read {
 		if now := c.sourceDigest(path); now != "" && now != read {
-			return fmt.Errorf("%s has changed since the folder of %s was written; "+
-				"undo that, or first run: onced connect %[2]s --config %s", path, service, c.Routes)
+			return fmt.Errorf("%s has changed since you last ran onced connect %s; "+
+				"undo the change, or first run: onced connect %[2]s --config %s", path, service, c.Routes)
 		}
 	}
 	return nil

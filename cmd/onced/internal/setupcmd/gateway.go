@@ -64,7 +64,8 @@ func (c *Connect) setRoutes(d *draft) (*routes.Config, error) {
 	f[gatewayFile] = settings.bytes()
 	written := blockDigest(f[gatewayFile])
 	if old != nil && !c.Force && !slices.Contains([]string{d.Written, written}, blockDigest(old)) {
-		return nil, fmt.Errorf("the routes in %s may have been edited there; copy any edits to %s, and add --force",
+		return nil, fmt.Errorf("this would overwrite the routes in %s, which may have been edited there by hand; "+
+			"copy any such edits to %s, and run the command again with --force",
 			d.path(c.Service, gatewayFile), c.Config)
 	}
 	d.Routes, d.Written, d.Read = r.path, written, map[string]string{}

@@ -33,9 +33,9 @@ func (s *setup) save(f files, command string) error {
 	for folder := range changed {
 		name := folder + "/" + revisionsFile
 		history, err := readFile(s.path(name))
-		if err != nil { // A new node continues the history of its model, and a new service that of a retired one with its name.
-			history, _ = readFile(s.path(s.archiveOf(folder), name))
-			history = append(history, f[name]...)
+		if err != nil {
+			history, _ = readFile(s.path(s.archiveOf(folder), name)) // A new service continues that of a retired one.
+			history = append(history, f[name]...)                    // A new node has a copy of another node's.
 		}
 		f[name] = appendLine(history, revision)
 	}
