@@ -182,6 +182,7 @@ type Command struct {
 	//	*Command_Erase
 	//	*Command_ChangeApiTokens
 	//	*Command_ChangeMemory
+	//	*Command_Check
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -430,6 +431,15 @@ func (x *Command) GetChangeMemory() *ChangeMemory {
 	return nil
 }
 
+func (x *Command) GetCheck() *Check {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Check); ok {
+			return x.Check
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -529,6 +539,10 @@ type Command_ChangeMemory struct {
 	ChangeMemory *ChangeMemory `protobuf:"bytes,24,opt,name=change_memory,json=changeMemory,proto3,oneof"`
 }
 
+type Command_Check struct {
+	Check *Check `protobuf:"bytes,25,opt,name=check,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -572,6 +586,8 @@ func (*Command_Erase) isCommand_Kind() {}
 func (*Command_ChangeApiTokens) isCommand_Kind() {}
 
 func (*Command_ChangeMemory) isCommand_Kind() {}
+
+func (*Command_Check) isCommand_Kind() {}
 
 // ChangeAPITokens changes the tokens of the API. It is safe to repeat. It needs feature level 8.
 type ChangeAPITokens struct {
@@ -1157,6 +1173,7 @@ type Payment struct {
 	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`                       // of the question
 	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`                      // "" = no answer
 	WithinMs      int64                  `protobuf:"varint,4,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"` // of a step; needs feature level 10
+	Lookup        *OrderLookup           `protobuf:"bytes,5,opt,name=lookup,proto3" json:"lookup,omitempty"`                      // needs feature level 14
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1219,6 +1236,82 @@ func (x *Payment) GetWithinMs() int64 {
 	return 0
 }
 
+func (x *Payment) GetLookup() *OrderLookup {
+	if x != nil {
+		return x.Lookup
+	}
+	return nil
+}
+
+// OrderLookup is a onced.OrderLookup.
+type OrderLookup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Account       string                 `protobuf:"bytes,2,opt,name=account,proto3" json:"account,omitempty"`
+	Input         string                 `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
+	Caller        string                 `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OrderLookup) Reset() {
+	*x = OrderLookup{}
+	mi := &file_fsm_command_command_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OrderLookup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OrderLookup) ProtoMessage() {}
+
+func (x *OrderLookup) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OrderLookup.ProtoReflect.Descriptor instead.
+func (*OrderLookup) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *OrderLookup) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *OrderLookup) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
+}
+
+func (x *OrderLookup) GetInput() string {
+	if x != nil {
+		return x.Input
+	}
+	return ""
+}
+
+func (x *OrderLookup) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 // OrderGuard is a onced.OrderGuard.
 type OrderGuard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1231,7 +1324,7 @@ type OrderGuard struct {
 
 func (x *OrderGuard) Reset() {
 	*x = OrderGuard{}
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1243,7 +1336,7 @@ func (x *OrderGuard) String() string {
 func (*OrderGuard) ProtoMessage() {}
 
 func (x *OrderGuard) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1256,7 +1349,7 @@ func (x *OrderGuard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OrderGuard.ProtoReflect.Descriptor instead.
 func (*OrderGuard) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *OrderGuard) GetLabel() string {
@@ -1293,7 +1386,7 @@ type Subject struct {
 
 func (x *Subject) Reset() {
 	*x = Subject{}
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1398,7 @@ func (x *Subject) String() string {
 func (*Subject) ProtoMessage() {}
 
 func (x *Subject) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1411,7 @@ func (x *Subject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subject.ProtoReflect.Descriptor instead.
 func (*Subject) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Subject) GetLabels() []*Setting {
@@ -1361,7 +1454,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1466,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1479,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Guard) GetLabel() string {
@@ -1421,7 +1514,7 @@ type Allow struct {
 
 func (x *Allow) Reset() {
 	*x = Allow{}
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +1526,7 @@ func (x *Allow) String() string {
 func (*Allow) ProtoMessage() {}
 
 func (x *Allow) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +1539,7 @@ func (x *Allow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allow.ProtoReflect.Descriptor instead.
 func (*Allow) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Allow) GetId() *ID {
@@ -1457,6 +1550,59 @@ func (x *Allow) GetId() *ID {
 }
 
 func (x *Allow) GetExpectedToken() uint64 {
+	if x != nil {
+		return x.ExpectedToken
+	}
+	return 0
+}
+
+// Check records that an operator has checked an unconfirmed order (spec §3.19). It needs feature level 14.
+type Check struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ExpectedToken uint64                 `protobuf:"varint,2,opt,name=expected_token,json=expectedToken,proto3" json:"expected_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Check) Reset() {
+	*x = Check{}
+	mi := &file_fsm_command_command_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Check) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Check) ProtoMessage() {}
+
+func (x *Check) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Check.ProtoReflect.Descriptor instead.
+func (*Check) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Check) GetId() *ID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Check) GetExpectedToken() uint64 {
 	if x != nil {
 		return x.ExpectedToken
 	}
@@ -1476,7 +1622,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1634,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1647,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Lookup) GetName() string {
@@ -1545,7 +1691,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1703,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1716,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Step) GetName() string {
@@ -1607,13 +1753,14 @@ type Ask struct {
 	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ExpectedToken uint64                 `protobuf:"varint,2,opt,name=expected_token,json=expectedToken,proto3" json:"expected_token,omitempty"` // of the unknown attempt
 	Owner         string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`                                       // a nonce, so that a repetition gets the same question
+	Order         bool                   `protobuf:"varint,4,opt,name=order,proto3" json:"order,omitempty"`                                      // the question is about the record's order; needs feature level 14
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Ask) Reset() {
 	*x = Ask{}
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1625,7 +1772,7 @@ func (x *Ask) String() string {
 func (*Ask) ProtoMessage() {}
 
 func (x *Ask) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1638,7 +1785,7 @@ func (x *Ask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ask.ProtoReflect.Descriptor instead.
 func (*Ask) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Ask) GetId() *ID {
@@ -1662,20 +1809,30 @@ func (x *Ask) GetOwner() string {
 	return ""
 }
 
+func (x *Ask) GetOrder() bool {
+	if x != nil {
+		return x.Order
+	}
+	return false
+}
+
 // Answer reports what a lookup has found (spec §3.13). It needs feature level 6.
 type Answer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`      // of the question
-	Response      *Response              `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"` // present if the operation has happened
-	NotExecuted   bool                   `protobuf:"varint,4,opt,name=not_executed,json=notExecuted,proto3" json:"not_executed,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Token       uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`      // of the question
+	Response    *Response              `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"` // present if the operation has happened
+	NotExecuted bool                   `protobuf:"varint,4,opt,name=not_executed,json=notExecuted,proto3" json:"not_executed,omitempty"`
+	// These fields answer a question about an order. They need feature level 14.
+	OrderStatus   string `protobuf:"bytes,5,opt,name=order_status,json=orderStatus,proto3" json:"order_status,omitempty"`
+	Proof         bool   `protobuf:"varint,6,opt,name=proof,proto3" json:"proof,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1844,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1857,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Answer) GetId() *ID {
@@ -1731,6 +1888,20 @@ func (x *Answer) GetNotExecuted() bool {
 	return false
 }
 
+func (x *Answer) GetOrderStatus() string {
+	if x != nil {
+		return x.OrderStatus
+	}
+	return ""
+}
+
+func (x *Answer) GetProof() bool {
+	if x != nil {
+		return x.Proof
+	}
+	return false
+}
+
 // Complete stores the response of an operation (spec §5.4).
 type Complete struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1747,7 +1918,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1930,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1943,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Complete) GetId() *ID {
@@ -1836,7 +2007,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +2019,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +2032,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Release) GetId() *ID {
@@ -1897,7 +2068,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +2080,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2093,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Cancel) GetId() *ID {
@@ -1960,7 +2131,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1972,7 +2143,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1985,7 +2156,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Renew) GetId() *ID {
@@ -2037,7 +2208,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2220,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2233,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Resolve) GetId() *ID {
@@ -2112,7 +2283,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2295,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2308,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Forget) GetId() *ID {
@@ -2177,7 +2348,7 @@ type Erase struct {
 
 func (x *Erase) Reset() {
 	*x = Erase{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2189,7 +2360,7 @@ func (x *Erase) String() string {
 func (*Erase) ProtoMessage() {}
 
 func (x *Erase) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2202,7 +2373,7 @@ func (x *Erase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erase.ProtoReflect.Descriptor instead.
 func (*Erase) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Erase) GetRecords() []*ID {
@@ -2268,7 +2439,7 @@ type ErasedDecision struct {
 
 func (x *ErasedDecision) Reset() {
 	*x = ErasedDecision{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2451,7 @@ func (x *ErasedDecision) String() string {
 func (*ErasedDecision) ProtoMessage() {}
 
 func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2464,7 @@ func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedDecision.ProtoReflect.Descriptor instead.
 func (*ErasedDecision) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ErasedDecision) GetNumber() uint64 {
@@ -2342,7 +2513,7 @@ type ErasedNote struct {
 
 func (x *ErasedNote) Reset() {
 	*x = ErasedNote{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2525,7 @@ func (x *ErasedNote) String() string {
 func (*ErasedNote) ProtoMessage() {}
 
 func (x *ErasedNote) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2538,7 @@ func (x *ErasedNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedNote.ProtoReflect.Descriptor instead.
 func (*ErasedNote) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ErasedNote) GetId() *ID {
@@ -2394,7 +2565,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2577,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2590,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -2438,7 +2609,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2621,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2634,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -2477,7 +2648,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2489,7 +2660,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2502,7 +2673,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -2530,7 +2701,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2713,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2726,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -2583,7 +2754,7 @@ type UseKey struct {
 
 func (x *UseKey) Reset() {
 	*x = UseKey{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2766,7 @@ func (x *UseKey) String() string {
 func (*UseKey) ProtoMessage() {}
 
 func (x *UseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2779,7 @@ func (x *UseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKey.ProtoReflect.Descriptor instead.
 func (*UseKey) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UseKey) GetId() string {
@@ -2636,7 +2807,7 @@ type ChangeMemory struct {
 
 func (x *ChangeMemory) Reset() {
 	*x = ChangeMemory{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2819,7 @@ func (x *ChangeMemory) String() string {
 func (*ChangeMemory) ProtoMessage() {}
 
 func (x *ChangeMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2832,7 @@ func (x *ChangeMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMemory.ProtoReflect.Descriptor instead.
 func (*ChangeMemory) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChangeMemory) GetLimit() uint64 {
@@ -2687,7 +2858,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2699,7 +2870,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2712,7 +2883,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -2732,7 +2903,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2744,7 +2915,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2757,7 +2928,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2831,7 +3002,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +3014,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +3027,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2962,7 +3133,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2974,7 +3145,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2987,7 +3158,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -3044,7 +3215,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3056,7 +3227,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3069,7 +3240,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Item) GetId() *ID {
@@ -3252,7 +3423,7 @@ type OpenOperation struct {
 
 func (x *OpenOperation) Reset() {
 	*x = OpenOperation{}
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3264,7 +3435,7 @@ func (x *OpenOperation) String() string {
 func (*OpenOperation) ProtoMessage() {}
 
 func (x *OpenOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3448,7 @@ func (x *OpenOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenOperation.ProtoReflect.Descriptor instead.
 func (*OpenOperation) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OpenOperation) GetCall() *Call {
@@ -3368,7 +3539,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3380,7 +3551,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3393,7 +3564,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -3475,7 +3646,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3658,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3671,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Claim) GetService() string {
@@ -3612,7 +3783,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +3795,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3637,7 +3808,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Setting) GetName() string {
@@ -3668,7 +3839,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3680,7 +3851,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3693,7 +3864,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -3742,7 +3913,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3925,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3938,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Header) GetName() []byte {
@@ -3795,7 +3966,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[43]
+	mi := &file_fsm_command_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +3978,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[43]
+	mi := &file_fsm_command_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,7 +3991,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -3854,7 +4025,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[44]
+	mi := &file_fsm_command_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3866,7 +4037,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[44]
+	mi := &file_fsm_command_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3879,7 +4050,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{44}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3945,7 +4116,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[45]
+	mi := &file_fsm_command_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3957,7 +4128,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[45]
+	mi := &file_fsm_command_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3970,7 +4141,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{45}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -4017,8 +4188,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xed\n" +
-	"\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\x9e\v\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -4044,7 +4214,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\ause_key\x18\x15 \x01(\v2\x18.onced.command.v1.UseKeyH\x00R\x06useKey\x12/\n" +
 	"\x05erase\x18\x16 \x01(\v2\x17.onced.command.v1.EraseH\x00R\x05erase\x12O\n" +
 	"\x11change_api_tokens\x18\x17 \x01(\v2!.onced.command.v1.ChangeAPITokensH\x00R\x0fchangeApiTokens\x12E\n" +
-	"\rchange_memory\x18\x18 \x01(\v2\x1e.onced.command.v1.ChangeMemoryH\x00R\fchangeMemory\x126\n" +
+	"\rchange_memory\x18\x18 \x01(\v2\x1e.onced.command.v1.ChangeMemoryH\x00R\fchangeMemory\x12/\n" +
+	"\x05check\x18\x19 \x01(\v2\x17.onced.command.v1.CheckH\x00R\x05check\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"\xaa\x01\n" +
 	"\x0fChangeAPITokens\x12\x10\n" +
@@ -4099,12 +4270,18 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x14\n" +
 	"\x05input\x18\x03 \x01(\tR\x05input\x12\x16\n" +
 	"\x06resume\x18\x04 \x01(\x04R\x06resume\x12\x16\n" +
-	"\x06caller\x18\x05 \x01(\tR\x06caller\"l\n" +
+	"\x06caller\x18\x05 \x01(\tR\x06caller\"\xa3\x01\n" +
 	"\aPayment\x12\x16\n" +
 	"\x06probes\x18\x01 \x01(\bR\x06probes\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
 	"\x06status\x18\x03 \x01(\tR\x06status\x12\x1b\n" +
-	"\twithin_ms\x18\x04 \x01(\x03R\bwithinMs\"L\n" +
+	"\twithin_ms\x18\x04 \x01(\x03R\bwithinMs\x125\n" +
+	"\x06lookup\x18\x05 \x01(\v2\x1d.onced.command.v1.OrderLookupR\x06lookup\"i\n" +
+	"\vOrderLookup\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x14\n" +
+	"\x05input\x18\x03 \x01(\tR\x05input\x12\x16\n" +
+	"\x06caller\x18\x04 \x01(\tR\x06caller\"L\n" +
 	"\n" +
 	"OrderGuard\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +
@@ -4122,6 +4299,9 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x0facross_accounts\x18\x03 \x01(\bR\x0eacrossAccounts\"T\n" +
 	"\x05Allow\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
+	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\"T\n" +
+	"\x05Check\x12$\n" +
+	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
 	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\"m\n" +
 	"\x06Lookup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -4133,16 +4313,19 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\x04R\x05token\"h\n" +
+	"\x05token\x18\x04 \x01(\x04R\x05token\"~\n" +
 	"\x03Ask\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
 	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\x12\x14\n" +
-	"\x05owner\x18\x03 \x01(\tR\x05owner\"\x9f\x01\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05order\x18\x04 \x01(\bR\x05order\"\xd8\x01\n" +
 	"\x06Answer\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
 	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12!\n" +
-	"\fnot_executed\x18\x04 \x01(\bR\vnotExecuted\"\xea\x01\n" +
+	"\fnot_executed\x18\x04 \x01(\bR\vnotExecuted\x12!\n" +
+	"\forder_status\x18\x05 \x01(\tR\vorderStatus\x12\x14\n" +
+	"\x05proof\x18\x06 \x01(\bR\x05proof\"\xea\x01\n" +
 	"\bComplete\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
@@ -4366,7 +4549,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -4378,117 +4561,122 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Reserve)(nil),         // 7: onced.command.v1.Reserve
 	(*Call)(nil),            // 8: onced.command.v1.Call
 	(*Payment)(nil),         // 9: onced.command.v1.Payment
-	(*OrderGuard)(nil),      // 10: onced.command.v1.OrderGuard
-	(*Subject)(nil),         // 11: onced.command.v1.Subject
-	(*Guard)(nil),           // 12: onced.command.v1.Guard
-	(*Allow)(nil),           // 13: onced.command.v1.Allow
-	(*Lookup)(nil),          // 14: onced.command.v1.Lookup
-	(*Step)(nil),            // 15: onced.command.v1.Step
-	(*Ask)(nil),             // 16: onced.command.v1.Ask
-	(*Answer)(nil),          // 17: onced.command.v1.Answer
-	(*Complete)(nil),        // 18: onced.command.v1.Complete
-	(*Release)(nil),         // 19: onced.command.v1.Release
-	(*Cancel)(nil),          // 20: onced.command.v1.Cancel
-	(*Renew)(nil),           // 21: onced.command.v1.Renew
-	(*Resolve)(nil),         // 22: onced.command.v1.Resolve
-	(*Forget)(nil),          // 23: onced.command.v1.Forget
-	(*Erase)(nil),           // 24: onced.command.v1.Erase
-	(*ErasedDecision)(nil),  // 25: onced.command.v1.ErasedDecision
-	(*ErasedNote)(nil),      // 26: onced.command.v1.ErasedNote
-	(*Expire)(nil),          // 27: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 28: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 29: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 30: onced.command.v1.InitCluster
-	(*UseKey)(nil),          // 31: onced.command.v1.UseKey
-	(*ChangeMemory)(nil),    // 32: onced.command.v1.ChangeMemory
-	(*Tick)(nil),            // 33: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 34: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 35: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 36: onced.command.v1.Import
-	(*Item)(nil),            // 37: onced.command.v1.Item
-	(*OpenOperation)(nil),   // 38: onced.command.v1.OpenOperation
-	(*ChangeRoutes)(nil),    // 39: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 40: onced.command.v1.Claim
-	(*Setting)(nil),         // 41: onced.command.v1.Setting
-	(*Response)(nil),        // 42: onced.command.v1.Response
-	(*Header)(nil),          // 43: onced.command.v1.Header
-	(*Frame)(nil),           // 44: onced.command.v1.Frame
-	(*Results)(nil),         // 45: onced.command.v1.Results
-	(*Result)(nil),          // 46: onced.command.v1.Result
+	(*OrderLookup)(nil),     // 10: onced.command.v1.OrderLookup
+	(*OrderGuard)(nil),      // 11: onced.command.v1.OrderGuard
+	(*Subject)(nil),         // 12: onced.command.v1.Subject
+	(*Guard)(nil),           // 13: onced.command.v1.Guard
+	(*Allow)(nil),           // 14: onced.command.v1.Allow
+	(*Check)(nil),           // 15: onced.command.v1.Check
+	(*Lookup)(nil),          // 16: onced.command.v1.Lookup
+	(*Step)(nil),            // 17: onced.command.v1.Step
+	(*Ask)(nil),             // 18: onced.command.v1.Ask
+	(*Answer)(nil),          // 19: onced.command.v1.Answer
+	(*Complete)(nil),        // 20: onced.command.v1.Complete
+	(*Release)(nil),         // 21: onced.command.v1.Release
+	(*Cancel)(nil),          // 22: onced.command.v1.Cancel
+	(*Renew)(nil),           // 23: onced.command.v1.Renew
+	(*Resolve)(nil),         // 24: onced.command.v1.Resolve
+	(*Forget)(nil),          // 25: onced.command.v1.Forget
+	(*Erase)(nil),           // 26: onced.command.v1.Erase
+	(*ErasedDecision)(nil),  // 27: onced.command.v1.ErasedDecision
+	(*ErasedNote)(nil),      // 28: onced.command.v1.ErasedNote
+	(*Expire)(nil),          // 29: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 30: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 31: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 32: onced.command.v1.InitCluster
+	(*UseKey)(nil),          // 33: onced.command.v1.UseKey
+	(*ChangeMemory)(nil),    // 34: onced.command.v1.ChangeMemory
+	(*Tick)(nil),            // 35: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 36: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 37: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 38: onced.command.v1.Import
+	(*Item)(nil),            // 39: onced.command.v1.Item
+	(*OpenOperation)(nil),   // 40: onced.command.v1.OpenOperation
+	(*ChangeRoutes)(nil),    // 41: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 42: onced.command.v1.Claim
+	(*Setting)(nil),         // 43: onced.command.v1.Setting
+	(*Response)(nil),        // 44: onced.command.v1.Response
+	(*Header)(nil),          // 45: onced.command.v1.Header
+	(*Frame)(nil),           // 46: onced.command.v1.Frame
+	(*Results)(nil),         // 47: onced.command.v1.Results
+	(*Result)(nil),          // 48: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
 	7,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
-	18, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
-	19, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
-	20, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
-	21, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
-	22, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
-	23, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	27, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	28, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	29, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	30, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	33, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	34, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	36, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	39, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
-	16, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
-	17, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
-	13, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
-	31, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
-	24, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
+	20, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
+	21, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
+	22, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
+	23, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
+	24, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
+	25, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
+	29, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	30, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	31, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	32, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	35, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	36, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	38, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	41, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	18, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
+	19, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
+	14, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
+	33, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
+	26, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
 	3,  // 21: onced.command.v1.Command.change_api_tokens:type_name -> onced.command.v1.ChangeAPITokens
-	32, // 22: onced.command.v1.Command.change_memory:type_name -> onced.command.v1.ChangeMemory
-	5,  // 23: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 24: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
-	6,  // 25: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	6,  // 26: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	14, // 27: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	15, // 28: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	11, // 29: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	9,  // 30: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
-	8,  // 31: onced.command.v1.Reserve.operation:type_name -> onced.command.v1.Call
-	41, // 32: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	12, // 33: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	12, // 34: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	10, // 35: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
-	6,  // 36: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	6,  // 37: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	6,  // 38: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	42, // 39: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	6,  // 40: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	42, // 41: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	6,  // 42: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	6,  // 43: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	6,  // 44: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	6,  // 45: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	42, // 46: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	6,  // 47: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	6,  // 48: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
-	6,  // 49: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
-	25, // 50: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
-	26, // 51: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
-	5,  // 52: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
-	6,  // 53: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
-	35, // 54: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	37, // 55: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	6,  // 56: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	42, // 57: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	11, // 58: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	38, // 59: onced.command.v1.Item.operation:type_name -> onced.command.v1.OpenOperation
-	8,  // 60: onced.command.v1.OpenOperation.call:type_name -> onced.command.v1.Call
-	40, // 61: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	41, // 62: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	43, // 63: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 64: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	46, // 65: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 66: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	67, // [67:67] is the sub-list for method output_type
-	67, // [67:67] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	34, // 22: onced.command.v1.Command.change_memory:type_name -> onced.command.v1.ChangeMemory
+	15, // 23: onced.command.v1.Command.check:type_name -> onced.command.v1.Check
+	5,  // 24: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 25: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
+	6,  // 26: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	6,  // 27: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	16, // 28: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	17, // 29: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	12, // 30: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	9,  // 31: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
+	8,  // 32: onced.command.v1.Reserve.operation:type_name -> onced.command.v1.Call
+	10, // 33: onced.command.v1.Payment.lookup:type_name -> onced.command.v1.OrderLookup
+	43, // 34: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	13, // 35: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	13, // 36: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	11, // 37: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
+	6,  // 38: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	6,  // 39: onced.command.v1.Check.id:type_name -> onced.command.v1.ID
+	6,  // 40: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	6,  // 41: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	44, // 42: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	6,  // 43: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	44, // 44: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	6,  // 45: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	6,  // 46: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	6,  // 47: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	6,  // 48: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	44, // 49: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	6,  // 50: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	6,  // 51: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
+	6,  // 52: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
+	27, // 53: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
+	28, // 54: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
+	5,  // 55: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
+	6,  // 56: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
+	37, // 57: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	39, // 58: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	6,  // 59: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	44, // 60: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	12, // 61: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	40, // 62: onced.command.v1.Item.operation:type_name -> onced.command.v1.OpenOperation
+	8,  // 63: onced.command.v1.OpenOperation.call:type_name -> onced.command.v1.Call
+	42, // 64: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	43, // 65: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	45, // 66: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 67: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	48, // 68: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 69: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -4519,6 +4707,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_Erase)(nil),
 		(*Command_ChangeApiTokens)(nil),
 		(*Command_ChangeMemory)(nil),
+		(*Command_Check)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4526,7 +4715,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   46,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
