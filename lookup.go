@@ -32,9 +32,10 @@ type Question struct {
 	Request string // see Record
 	// Within is the time limit of the lookup. Soon after it, someone else can get a question for the key.
 	Within time.Duration
-	// Order means that the question is about the order of a Payment. The next reserve carries the answer.
+	// Order means that the question is about the order of a Payment. If a reserve has got it, the next one carries the answer.
 	Order bool
 	// Input is set if the question offers a named operation. Instead of answering, its receiver reserves the key with Call.Resume.
+	// With Order, it is that of the OrderLookup.
 	Input string
 }
 
@@ -57,6 +58,11 @@ type QuestionsRequest struct {
 	Limit int // 0 = 8
 	// Operations means that Name is that of a named operation, and requests those that are due for a resume.
 	Operations bool
+	// Order is the Name of a Payment. It requests questions about such orders, for the OrderLookup with Name, in all scopes.
+	Order string
+	// Key and Token replace Name for a gateway. They name the unknown attempt whose order it wants to look up.
+	Key   Key
+	Token Token
 
 	// The HTTP API sets the other fields from the caller's token.
 	Tenant      string
@@ -77,6 +83,10 @@ type AnswerRequest struct {
 	Response    *Response // the operation has happened, and this is its result
 	NotExecuted bool      // the service does not know the operation
 	Reason      string    // why the lookup could not tell; can be ""
+
+	// OrderStatus replaces the three fields above if the Question is about an order. For Proof, see Payment.
+	OrderStatus OrderStatus
+	Proof       bool
 }
 
 // Validate returns a problem if an argument is invalid.
@@ -84,11 +94,20 @@ func (r QuestionsRequest) Validate() error {
 	if r.Limit < 0 || r.Limit > MaxQuestions {
 		return Problemf(CodeInvalidRequest, "limit is %d; expected 1 to %d", r.Limit, MaxQuestions)
 	}
+	if r.Order == "" && r.Key != "" {
+		return Problemf(CodeInvalidRequest, `"key" requires "order"`)
+	}
+	if r.Key != "" {
+		return cmp.Or(CheckScope(r.Scope), CheckToken("token", r.Token, false))
+	}
 	return cmp.Or(CheckLookupName(r.Name), CheckScope(r.Scope))
 }
 
 // Validate returns a problem if an argument is invalid.
 func (r AnswerRequest) Validate() error {
+	if r.OrderStatus != "" {
+		return cmp.Or(CheckID(r.ID), CheckToken("token", r.Token, false), r.OrderStatus.check())
+	}
 	if r.NotExecuted && r.Response != nil {
 		return Problemf(CodeInvalidRequest, `an answer cannot have a "response" and "outcome":"not_executed"`)
 	}

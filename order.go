@@ -19,6 +19,14 @@ type Payment struct {
 	Answer OrderAnswer // zero until the caller has received a Question
 	// Within is how long after the call of a named operation a resume may start this payment. It concerns only a step. 0 = 1 hour.
 	Within time.Duration
+	Lookup *OrderLookup // nil unless a library looks the order up in the background
+}
+
+// OrderLookup says who looks up the order of an interrupted payment in the background.
+type OrderLookup struct {
+	Name   string `json:"name"`
+	Input  string `json:"input"` // is handed back in each Question, so that the lookup gets the order as the request had it
+	Caller string `json:"-"`     // see Lookup
 }
 
 // DefaultPaymentName is the default of Payment.Name.
@@ -26,7 +34,8 @@ const DefaultPaymentName = "payment"
 
 const (
 	maxOrderParts  = 4
-	maxPaymentName = 64 // bytes
+	maxPaymentName = 64       // bytes
+	maxOrderInput  = 16 << 10 // bytes
 )
 
 // OrderAnswer is the result of the lookup of an order.
@@ -127,12 +136,25 @@ func (r ReserveRequest) validatePayment() error {
 		return Problemf(CodeInvalidRequest, `"pays" cannot be used with "on_lapse":"retry", which pays again without proof`)
 	case p.Within != 0 && (p.Within < time.Millisecond || p.Within > MaxRetention):
 		return CheckDuration("within", p.Within, time.Millisecond, MaxRetention)
-	case p.Answer == OrderAnswer{}:
+	}
+	if l := p.Lookup; l != nil {
+		if r.Step != nil || r.Operation != nil {
+			return Problemf(CodeInvalidRequest, `the "pays" of a named operation cannot have a "lookup", because a resume asks about the order`)
+		}
+		if err := cmp.Or(CheckLookupName(l.Name), CheckText("input", l.Input, maxOrderInput)); err != nil {
+			return err
+		}
+	}
+	if p.Answer == (OrderAnswer{}) {
 		return nil
 	}
-	switch p.Answer.Status {
+	return cmp.Or(p.Answer.Status.check(), CheckToken("the token of the answer", p.Answer.Token, r.ObserveGuards))
+}
+
+func (s OrderStatus) check() error {
+	switch s {
 	case OrderPaid, OrderUnpaid, OrderFailed, OrderPending, OrderUnknown, OrderDenied:
-		return CheckToken("the token of the answer", p.Answer.Token, r.ObserveGuards)
+		return nil
 	}
-	return Problemf(CodeInvalidRequest, "the status of the order is %.40q; expected paid, unpaid, failed, pending, unknown, or denied", p.Answer.Status)
+	return Problemf(CodeInvalidRequest, "the status of the order is %.40q; expected paid, unpaid, failed, pending, unknown, or denied", s)
 }

@@ -123,7 +123,11 @@ func (m *middleware) startLookups() (err error) {
 	if m.answerer, err = newAnswerer(m.keeper, find, m.CallTimeout, m.Logger); err != nil {
 		return err
 	}
-	return poll(cmp.Or(m.LookupContext, context.Background()), m.keeper, m.answerer, m.LookupName, m.lookupScopes)
+	var requests []onced.QuestionsRequest
+	for _, scope := range m.lookupScopes {
+		requests = append(requests, onced.QuestionsRequest{Name: m.LookupName, Scope: scope})
+	}
+	return poll(cmp.Or(m.LookupContext, context.Background()), m.keeper, m.answerer, requests...)
 }
 
 // lookUpRefusal returns the ending of a handler that has responded with 401 or 429. A provider can have sent that status
@@ -204,7 +208,8 @@ var pollers = struct {
 type lookupName struct {
 	table       any // see tableOf
 	name, scope string
-	operations  bool // the name is that of a named operation
+	order       string // see onced.QuestionsRequest
+	operations  bool   // the name is that of a named operation
 }
 
 // poller fetches the background work for one name and scope: lookups or resumes. The cluster says when it is due.
@@ -231,20 +236,22 @@ func tableOf(keeper onced.Keeper) any {
 
 // poll answers the questions for a name in the background, until ctx ends or the keeper's Client is closed. It refuses a
 // name that is in use, because the wrong lookup would not find the operation, which would then run again.
-func poll(ctx context.Context, keeper onced.Keeper, a *protect.Answerer, name string, scopes []string) error {
-	table := tableOf(keeper)
+func poll(ctx context.Context, keeper onced.Keeper, a *protect.Answerer, requests ...onced.QuestionsRequest) error {
+	nameOf := func(r onced.QuestionsRequest) lookupName {
+		return lookupName{table: tableOf(keeper), name: r.Name, scope: r.Scope, order: r.Order}
+	}
 	pollers.Lock()
 	defer pollers.Unlock()
-	for _, scope := range scopes {
-		if err := (onced.QuestionsRequest{Name: name, Scope: scope}).Validate(); err != nil {
+	for _, r := range requests {
+		if err := r.Validate(); err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
 		}
-		if (lookupName{table, name, scope, false}).inUse() {
-			return fmt.Errorf("this process already has a lookup named %q in the scope %q; reuse it, or give each kind of operation its own name", name, scope)
+		if nameOf(r).inUse() {
+			return fmt.Errorf("this process already has a lookup named %q in the scope %q; reuse it, or give each kind of operation its own name", r.Name, r.Scope)
 		}
 	}
-	for _, scope := range scopes {
-		p := &poller{lookupName: lookupName{table, name, scope, false}, pollOnce: answering(*a, name, scope), maxPause: maxPollPause, log: a.Log}
+	for _, r := range requests {
+		p := &poller{lookupName: nameOf(r), pollOnce: answering(*a, r), maxPause: maxPollPause, log: a.Log}
 		p.start(ctx, keeper)
 	}
 	return nil
@@ -319,27 +326,31 @@ func (p *poller) warn(err error) {
 }
 
 // answering returns a pollOnce that answers the questions that are due.
-func answering(a protect.Answerer, name, scope string) func(context.Context) (time.Duration, error) {
+func answering(a protect.Answerer, r onced.QuestionsRequest) func(context.Context) (time.Duration, error) {
 	var running atomic.Int64 // the lookups that have not returned, even after their time limit
-	find := a.Find
-	a.Find = func(ctx context.Context, q onced.Question) (*onced.Response, error) {
-		running.Add(1)
-		defer running.Add(-1)
-		return find(ctx, q)
-	}
+	a.Find, a.FindOrder = counted(a.Find, &running), counted(a.FindOrder, &running)
 	return func(ctx context.Context) (time.Duration, error) {
-		limit := maxQuestions - int(running.Load())
-		if limit <= 0 {
+		r.Limit = maxQuestions - int(running.Load())
+		if r.Limit <= 0 {
 			return minPollPause, nil
 		}
 		call, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
-		due, err := a.Lookups.Questions(call, onced.QuestionsRequest{Name: name, Scope: scope, Limit: limit})
+		due, err := a.Lookups.Questions(call, r)
 		var answers sync.WaitGroup
 		for _, q := range due.Questions {
 			answers.Go(func() { a.Answer(ctx, q) })
 		}
 		answers.Wait()
 		return due.PollAfter, err
+	}
+}
+
+// counted returns a lookup that counts the running calls of find.
+func counted[T any](find func(context.Context, onced.Question) (T, error), running *atomic.Int64) func(context.Context, onced.Question) (T, error) {
+	return func(ctx context.Context, q onced.Question) (T, error) {
+		running.Add(1)
+		defer running.Add(-1)
+		return find(ctx, q)
 	}
 }

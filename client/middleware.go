@@ -51,6 +51,9 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 	if m.routes, err = newRouteTable(&m.Options); err == nil {
 		err = m.startLookups()
 	}
+	if err == nil {
+		err = m.startOrderLookups()
+	}
 	if err != nil {
 		panic("client: Middleware: " + err.Error())
 	}

@@ -70,7 +70,7 @@ type OperationPays[In any] struct {
 }
 
 func (p OperationPays[In]) of(order []string) Payment {
-	return Payment{order, p.Lookup, p.Proof, p.Name}
+	return Payment{Order: order, Lookup: p.Lookup, Proof: p.Proof, Name: p.Name}
 }
 
 // Operation is a named operation. It is safe for concurrent use.
@@ -298,7 +298,7 @@ func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
 	}
 	slots := make(chan struct{}, maxResumes)
 	p := &poller{
-		lookupName: lookupName{tableOf(o.keeper), o.name, o.options.Scope, true},
+		lookupName: lookupName{table: tableOf(o.keeper), name: o.name, scope: o.options.Scope, operations: true},
 		pollOnce:   func(ctx context.Context) (time.Duration, error) { return o.resumeDue(ctx, lookups, slots) },
 		firstPause: minPollPause, maxPause: maxResumePause, log: o.options.Logger,
 	}

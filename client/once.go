@@ -91,7 +91,7 @@ func RegisterLookupWithDeclines[T any](ctx context.Context, keeper onced.Keeper,
 	log := loggerOf(keeper, nil)
 	a, err := newAnswerer(keeper, finder(lookup, markingDeclines(foundResult[T], declined, log), nil), defaultCallTimeout, log)
 	if err == nil {
-		err = poll(ctx, keeper, a, name, []string{scope})
+		err = poll(ctx, keeper, a, onced.QuestionsRequest{Name: name, Scope: scope})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("client: RegisterLookup: %w", err)

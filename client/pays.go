@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -33,6 +34,9 @@ type Pays struct {
 	Proof bool
 	// Name is the name within which the order is unique. "" means "payment".
 	Name string
+	// LookupName makes Lookup also settle interrupted payments in the background, where ctx has no values of a request. All
+	// instances of this service share the name, and no other Lookup in the cluster may have it, such as "shop/orders".
+	LookupName string
 }
 
 // Payment is like Pays, for a call of Once.
@@ -41,11 +45,15 @@ type Payment struct {
 	Lookup func(ctx context.Context, order []string) (onced.OrderStatus, error)
 	Proof  bool
 	Name   string
+	// LookupName requires that a process calls LookUpOrders, or has a middleware with this name.
+	LookupName string
 }
 
 func (p Pays) isSet() bool { return p.Order != nil || p.of(nil).isSet() }
 
-func (p Pays) of(order []string) Payment { return Payment{order, p.Lookup, p.Proof, p.Name} }
+func (p Pays) of(order []string) Payment {
+	return Payment{order, p.Lookup, p.Proof, p.Name, p.LookupName}
+}
 
 // check returns an error if p is set, but incomplete, or does not fit the other options.
 func (p Pays) check(o *Options) error {
@@ -58,13 +66,17 @@ func (p Pays) check(o *Options) error {
 	return p.of(nil).checkOptions(o.OnLapse, o.Timeout)
 }
 
-func (p Payment) isSet() bool { return p.Order != nil || p.Lookup != nil || p.Proof || p.Name != "" }
+func (p Payment) isSet() bool {
+	return p.Order != nil || p.Lookup != nil || p.Proof || p.Name != "" || p.LookupName != ""
+}
+
+var errNoOrderLookup = errors.New("the option Pays requires Lookup, which says whether an order is paid")
 
 // checkOptions returns an error if no order can be paid with p. It is not a Problem, because no request can correct it.
 func (p Payment) checkOptions(onLapse onced.OnLapse, timeout time.Duration) error {
 	switch {
 	case p.Lookup == nil:
-		return errors.New("the option Pays requires Lookup, which says whether an order is paid")
+		return errNoOrderLookup
 	case onLapse == onced.Retry:
 		return errors.New("the option Pays cannot be used if OnLapse is onced.Retry, which pays again without proof")
 	case timeout < time.Millisecond:
@@ -92,7 +104,12 @@ func (p Payment) request() *onced.Payment {
 	if !p.isSet() {
 		return nil
 	}
-	return &onced.Payment{Order: slices.Clone(p.Order), Name: p.Name, Proof: p.Proof}
+	r := &onced.Payment{Order: slices.Clone(p.Order), Name: p.Name, Proof: p.Proof}
+	if p.LookupName != "" {
+		input, _ := json.Marshal(p.Order)
+		r.Lookup = &onced.OrderLookup{Name: p.LookupName, Input: string(input)}
+	}
+	return r
 }
 
 // subject returns the labels and the guard that a node adds for p, or nil unless p is set.

@@ -146,9 +146,9 @@ func (s *unknownScan) needsOperator(r onced.Record) bool {
 	if r.Unfinished || r.Operation != nil {
 		return false
 	}
-	hasLookup := admin.HasLookup(r)
+	hasLookup := admin.HasLookup(r) || r.Subject.HasOrder()
 	if route := s.gateways.Find(r.RouteDigest); route != nil {
-		hasLookup = route.Lookup && !r.Subject.HasOrder() // Only an attempt looks an order up.
+		hasLookup = route.Lookup
 	}
 	return !hasLookup || admin.StaysUnknown(max(r.UnknownSince(), protect.MayRunUntil(r)), s.now.Time())
 }

@@ -16,6 +16,7 @@ const (
 	extraVersion    = 2 // of a row that ends with an Extra
 	erasedVersion   = 3 // of a row that ends with an Extra, and then with the fields of an erasure
 	namedVersion    = 4 // like erasedVersion, and then with a Named
+	orderVersion    = 5 // like erasedVersion, and then with an OrderLookup
 	decisionVersion = 1
 	responseVersion = 1
 )
@@ -66,6 +67,9 @@ func (r *Row) Append(b []byte) []byte {
 	if r.IsErased() {
 		version = erasedVersion
 	}
+	if r.extra().OrderLookup != nil {
+		version = orderVersion
+	}
 	if r.named() != nil {
 		version = namedVersion
 	}
@@ -104,6 +108,9 @@ func (r *Row) Append(b []byte) []byte {
 	if version == namedVersion {
 		b = r.named().append(b)
 	}
+	if version == orderVersion {
+		b = r.Extra.OrderLookup.append(b)
+	}
 	return b
 }
 
@@ -134,7 +141,7 @@ func DecodeRow(b []byte) (*Row, error) {
 	}
 	r.Checkpoint, r.Response = slices.Clone(d.bytes()), slices.Clone(d.bytes())
 	last := PhaseTombstone
-	if v := version; v >= extraVersion && v <= namedVersion {
+	if v := version; v >= extraVersion && v <= orderVersion {
 		r.Extra, version, last = d.extra(), rowVersion, PhaseFree
 		if v >= erasedVersion {
 			r.Extra.ErasedAt, r.Extra.StepSeed = d.varint(), d.text()
@@ -144,6 +151,9 @@ func DecodeRow(b []byte) (*Row, error) {
 		}
 		if v == namedVersion {
 			r.Extra.Named = d.named()
+		}
+		if v == orderVersion {
+			r.Extra.OrderLookup = d.orderLookup()
 		}
 	}
 	if err := d.finish("row", version, rowVersion); err != nil {

@@ -129,7 +129,7 @@ func (r *Row) scrub(id onced.ID) error {
 	}
 	e.Subject = e.Subject.Erased(LabelPrefix)
 	if r.IsOpen() {
-		r.Retry, e.Lookup = false, nil
+		r.Retry, e.Lookup, e.OrderLookup = false, nil, nil
 	}
 	if e.Named != nil {
 		n := r.editNamed()

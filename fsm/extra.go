@@ -40,7 +40,8 @@ type Extra struct {
 	ErasedAt int64  // when an operator erased the row, or 0; see erase.go
 	StepSeed string // of an erased operation with steps, because it cannot be computed anymore
 
-	Named *Named // needs NamedLevel
+	Named       *Named       // needs NamedLevel
+	OrderLookup *OrderLookup // of the current attempt; needs admin.ServiceLevel, and excludes Named
 }
 
 // Asked describes the lookups for the current attempt. It is zero before the first one.
@@ -202,6 +203,14 @@ func (d *decoder) named() *Named {
 		n.PassedAt = d.varint()
 	}
 	return n
+}
+
+func (l *OrderLookup) append(b []byte) []byte {
+	return appendInts(appendBytes(appendBytes(appendBytes(b, l.Name), l.Input), l.Caller), l.Count, l.AskedAt)
+}
+
+func (d *decoder) orderLookup() *OrderLookup {
+	return &OrderLookup{onced.OrderLookup{Name: d.text(), Input: d.text(), Caller: d.text()}, d.varint(), d.varint()}
 }
 
 // bits returns a byte whose lowest bit is the first argument.

@@ -18,6 +18,9 @@ func (x executor) start(r *request) (*Row, Outcome, error) {
 	if o := r.Operation; o != nil {
 		next.edit().Named = &Named{Name: o.Name, Account: o.Account, Caller: o.Caller, Input: o.Input, Since: x.now}
 	}
+	if l := x.orderLookupOf(r); l != nil || next.extra().OrderLookup != nil {
+		next.edit().OrderLookup = l
+	}
 	return x.grant(r, next, x.routeOf(r))
 }
 

@@ -39,6 +39,9 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 	}
 	if p := r.Pays; p != nil {
 		c.Pays = &command.Payment{Probes: p.Probes, Token: uint64(p.Answer.Token), Status: string(p.Answer.Status)}
+		if l := p.Lookup; l != nil {
+			c.Pays.Lookup = &command.OrderLookup{Name: l.Name, Input: l.Input, Caller: l.Caller}
+		}
 	}
 	if r.Pays != nil && r.Step != nil {
 		c.Pays.WithinMs = cmp.Or(r.Pays.Within.Milliseconds(), defaultPayWithin)
@@ -160,12 +163,10 @@ func ReserveResult(id onced.ID, r Result) (onced.ReserveResult, error) {
 			granted.StepSeed = stored.StepSeed(id, r.Row.Fingerprint)
 		}
 		return granted, nil
-	case OutcomeAsk, OutcomeAskOrder:
-		q := QuestionOf(id, r.Row)
-		if r.Outcome == OutcomeAskOrder { // All accounts share the row of an order, so nothing else in it is for the caller.
-			q = onced.Question{ID: id, Token: q.Token, Within: q.Within, Order: true}
-		}
-		return onced.ReserveResult{Question: &q}, nil
+	case OutcomeAsk:
+		return onced.ReserveResult{Question: new(QuestionOf(id, r.Row))}, nil
+	case OutcomeAskOrder:
+		return onced.ReserveResult{Question: new(orderQuestionOf(id, r.Row))}, nil
 	case OutcomeInProgress, OutcomeUnknown:
 		if r.Row.named() != nil && !r.Row.IsErased() {
 			return onced.ReserveResult{}, pendingProblem(RecordOf(id, r.Row, r.Now))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -178,6 +179,9 @@ func (x executor) ask(c *command.Ask) (*Row, Outcome, error) {
 	if err != nil || outcome != OutcomeDone {
 		return row, outcome, err
 	}
+	if c.Order && x.Meta().FeatureLevel() >= admin.ServiceLevel {
+		return x.askInBackground(id, row, c)
+	}
 	e := row.extra()
 	if isRepeated := e.Asked.Token != 0 && e.Asked.Owner == c.Owner && (e.Lookup != nil || e.Named != nil); !isRepeated && !x.Meta().LookupDue(row) {
 		return row, OutcomeLookingUp, nil
@@ -192,6 +196,9 @@ func (x executor) ask(c *command.Ask) (*Row, Outcome, error) {
 func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	row, err := x.Row(id)
+	if err == nil && c.OrderStatus != "" && x.Meta().FeatureLevel() >= admin.ServiceLevel {
+		return x.answerInBackground(id, row, c)
+	}
 	asked, unused := row.extra().Asked, row.remembers(x.now)
 	if err != nil || asked.Token == 0 || asked.Token != c.Token || row.named() != nil || row.StateAt(x.now) == onced.StateAbsent && !unused {
 		return nil, OutcomeStaleToken, err
@@ -279,11 +286,15 @@ func AskCommand(id onced.ID, attempt onced.Token, owner string) *command.Command
 func AnswerCommand(r onced.AnswerRequest) *command.Command {
 	return &command.Command{Kind: &command.Command_Answer{Answer: &command.Answer{
 		Id: idMessage(r.ID), Token: uint64(r.Token), Response: responseMessage(r.Response), NotExecuted: r.NotExecuted,
+		OrderStatus: string(r.OrderStatus), Proof: r.Proof,
 	}}}
 }
 
 // AsksFor reports whether the caller of r may look the row up, or resume it, in the background.
 func AsksFor(r onced.QuestionsRequest, id onced.ID, row *Row) bool {
+	if r.Order != "" {
+		return asksForOrder(r, id, row)
+	}
 	l, n := row.extra().Lookup, row.named()
 	if n != nil {
 		l = &onced.Lookup{Name: n.Name, Account: n.Account, Caller: n.Caller}

@@ -268,29 +268,45 @@ func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
 	case q.owner != r.Owner:
 		return nil, OutcomeLookingUp, nil
 	}
-	q.route, q.timeout, q.endsAt = r.Route, r.TimeoutMs, x.now+lookupTime(r.TimeoutMs)+answerTime
-	return x.putOrder(order), OutcomeAskOrder, nil
+	return x.holdOrder(order, r.Route, r.TimeoutMs), OutcomeAskOrder, nil
 }
 
-// takeAnswer returns the payment of a reserve. Only the answer to the open question about the order counts. It ends that
-// question, even if the reserve is then refused.
+// holdOrder is putOrder for an order whose question lasts for one lookup from now.
+func (x executor) holdOrder(order orderRow, route string, timeout int64) *Row {
+	q := &order.question
+	q.route, q.timeout, q.endsAt = route, timeout, x.now+lookupTime(timeout)+answerTime
+	return x.putOrder(order)
+}
+
+// takeAnswer returns the payment of a reserve. It ends the question about the order, even if the reserve is then refused.
 func (x executor) takeAnswer(r *request) (*payment, error) {
-	s, answer := r.guards.subject, onced.OrderStatus(r.Pays.Status)
+	s := r.guards.subject
 	p := &payment{guard: r.guards.orderOf(r.id.Tenant, s), proof: s.Pays.Proof}
-	p.quietAt = x.Meta().seenBy(r.id.Tenant).lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, 0)
-	if route := x.Meta().Routes.find(r.RouteDigest); route != nil {
-		p.quietAt = max(p.quietAt, int64(route.Gap.QuietAt))
-	}
+	p.quietAt = x.orderQuietAt(r.id.Tenant, r.RouteDigest, r.TimeoutMs, r.ProbeAfterMs)
 	if r.ObserveGuards { // It needs no question. Without an answer, only the records count.
-		p.answer, p.askedAt = cmp.Or(answer, onced.OrderUnpaid), x.now
+		p.answer, p.askedAt = cmp.Or(onced.OrderStatus(r.Pays.Status), onced.OrderUnpaid), x.now
 		return p, nil
 	}
+	return p, x.acceptAnswer(p, r.id, r.Pays.Token, r.Pays.Status)
+}
+
+// orderQuietAt returns payment.quietAt for an attempt with these settings.
+func (x reader) orderQuietAt(tenant, routeDigest string, timeout, probeAfter int64) int64 {
+	quietAt := x.Meta().seenBy(tenant).lookupQuietAt(timeout, probeAfter, 0)
+	if route := x.Meta().Routes.find(routeDigest); route != nil {
+		return max(quietAt, int64(route.Gap.QuietAt))
+	}
+	return quietAt
+}
+
+// acceptAnswer gives p a status if that answers the open question about its order. It ends that question.
+func (x executor) acceptAnswer(p *payment, key onced.ID, token uint64, status string) error {
 	order, err := x.readOrder(p.guard)
-	if q := order.question; q.isOpen(x.now) && q.token == r.Pays.Token && q.key == r.id {
-		p.answer, p.askedAt = answer, q.askedAt
+	if q := order.question; q.isOpen(x.now) && q.token == token && q.key == key {
+		p.answer, p.askedAt = onced.OrderStatus(status), q.askedAt
 		x.endQuestion(order)
 	}
-	return p, err
+	return err
 }
 
 func (x executor) endQuestion(order orderRow) {

@@ -24,6 +24,7 @@ import (
 func (g *Gateway) newResolver() *lookup.Resolver {
 	return lookup.NewResolver(lookup.Deps{
 		Settler: g.settler(), Upstream: g.upstream, Logger: g.Logger, Start: g.running.start, Done: g.running.done, Owns: g.owns,
+		Lookups:  g.Lookups,
 		Settings: func() *routes.Settings { return g.config.Load().Settings },
 		Observe:  func(route string, result lookup.Result) { g.Observe(Event{Route: route, Probe: ProbeResult(result)}) },
 	})

@@ -94,7 +94,7 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	if cfg.blobs != nil {
 		g.sweeping.Do(func() { go g.sweepBlobs() })
 	}
-	if slices.ContainsFunc(cfg.Policies, (*routes.Policy).CanProbe) {
+	if slices.ContainsFunc(cfg.Policies, (*routes.Policy).HasLookup) {
 		g.resolver.Start(g.closing)
 	}
 	select {

@@ -364,7 +364,7 @@ func (o *operation) settle(e protect.Ending, unstored *onced.Response) protect.R
 		o.circuit.End(breaker.Failed) // unless a complete response has said more
 	}
 	o.reservation.End(e)
-	if e.Outcome == protect.Unknown && o.policy.CanProbe() {
+	if e.Outcome == protect.Unknown && o.policy.HasLookup() {
 		o.g.resolver.Add(o.id, o.token, o.req)
 	}
 	ctx, recorded := o.background(), make(chan protect.Result, 1)

@@ -58,7 +58,10 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 		return onced.ReserveResult{}, onced.Problemf(onced.CodeForbidden, `a guard with "across_accounts" requires a token with the role gateway`)
 	}
 	if r.Pays != nil && c.caller.require(tokens.MayChooseTenant) != nil {
-		return onced.ReserveResult{}, onced.Problemf(onced.CodeForbidden, `"pays" requires a token with the role gateway, because an order spans all accounts`)
+		return onced.ReserveResult{}, errOrderRole
+	}
+	if r.Pays != nil && r.Pays.Lookup != nil {
+		r.Pays.Lookup.Caller = c.caller.home
 	}
 	if r.Lookup != nil {
 		r.Lookup.Caller = c.caller.home
@@ -74,6 +77,8 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 	}
 	return c.Keeper.Reserve(ctx, r)
 }
+
+var errOrderRole = onced.Problemf(onced.CodeForbidden, `"pays" requires a token with the role gateway, because an order spans all accounts`)
 
 func reserveStatus(r onced.ReserveResult) (status int, outcome string) {
 	switch {
@@ -394,6 +399,9 @@ func (c *call) questions() error {
 		return err
 	}
 	r.Tenant, r.Caller, r.AllAccounts = c.id.Tenant, c.caller.home, c.caller.require(tokens.MayChooseTenant) == nil
+	if r.Order != "" && !r.AllAccounts {
+		return errOrderRole
+	}
 	ctx, cancel := c.context(0, false)
 	defer cancel()
 	result, err := c.Lookups.Questions(ctx, r)
@@ -415,6 +423,9 @@ func (c *call) answer() error {
 	}
 	if err := c.checkResponse(r.Response); err != nil {
 		return err
+	}
+	if r.OrderStatus != "" && c.caller.require(tokens.MayChooseTenant) != nil {
+		return errOrderRole
 	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()

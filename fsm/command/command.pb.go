@@ -1247,9 +1247,8 @@ func (x *Payment) GetLookup() *OrderLookup {
 type OrderLookup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Account       string                 `protobuf:"bytes,2,opt,name=account,proto3" json:"account,omitempty"`
-	Input         string                 `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
-	Caller        string                 `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
+	Input         string                 `protobuf:"bytes,2,opt,name=input,proto3" json:"input,omitempty"`
+	Caller        string                 `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1287,13 +1286,6 @@ func (*OrderLookup) Descriptor() ([]byte, []int) {
 func (x *OrderLookup) GetName() string {
 	if x != nil {
 		return x.Name
-	}
-	return ""
-}
-
-func (x *OrderLookup) GetAccount() string {
-	if x != nil {
-		return x.Account
 	}
 	return ""
 }
@@ -4276,12 +4268,11 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
 	"\x06status\x18\x03 \x01(\tR\x06status\x12\x1b\n" +
 	"\twithin_ms\x18\x04 \x01(\x03R\bwithinMs\x125\n" +
-	"\x06lookup\x18\x05 \x01(\v2\x1d.onced.command.v1.OrderLookupR\x06lookup\"i\n" +
+	"\x06lookup\x18\x05 \x01(\v2\x1d.onced.command.v1.OrderLookupR\x06lookup\"O\n" +
 	"\vOrderLookup\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x14\n" +
-	"\x05input\x18\x03 \x01(\tR\x05input\x12\x16\n" +
-	"\x06caller\x18\x04 \x01(\tR\x06caller\"L\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05input\x18\x02 \x01(\tR\x05input\x12\x16\n" +
+	"\x06caller\x18\x03 \x01(\tR\x06caller\"L\n" +
 	"\n" +
 	"OrderGuard\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +

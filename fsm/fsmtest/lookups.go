@@ -24,13 +24,21 @@ func (k *Keeper) Questions(ctx context.Context, r onced.QuestionsRequest) (onced
 	table := k.table.Clone()
 	k.mu.Unlock()
 	granted := onced.QuestionsResult{PollAfter: time.Second}
+	isDue := table.meta.LookupDue
+	if r.Order != "" {
+		isDue = table.meta.OrderLookupDue
+	}
+	submit := func(c *command.Command) (fsm.Result, error) {
+		result, _, err := k.apply(ctx, c)
+		return result, err
+	}
 	for _, id := range table.IDs() {
 		row := table.rows[id]
-		if !table.meta.LookupDue(row) || !fsm.AsksFor(r, id, row) || len(granted.Questions) == cmp.Or(r.Limit, 8) {
+		if !isDue(row) || !fsm.AsksFor(r, id, row) || len(granted.Questions) == cmp.Or(r.Limit, 8) {
 			continue
 		}
-		if result, _, _ := k.apply(ctx, fsm.AskCommand(id, onced.Token(row.Token), rand.Text())); result.Outcome == fsm.OutcomeAsk {
-			granted.Questions = append(granted.Questions, fsm.QuestionOf(id, result.Row))
+		if q, _ := fsm.Ask(r, id, row, rand.Text(), submit); q != nil {
+			granted.Questions = append(granted.Questions, *q)
 		}
 	}
 	return granted, nil

@@ -196,12 +196,23 @@ func (s *Settings) servicesOf(secret []byte, p *Policy) []string {
 	return services
 }
 
-// PolicyForLookup returns the route that can look up a record's operation, or nil.
-func (s *Settings) PolicyForLookup(rec onced.Record) *Policy {
+// HasLookup reports whether the route can look up a key or an order.
+func (p *Policy) HasLookup() bool { return p.CanProbe() || p.HasPays() }
+
+// PolicyOfRecord returns the route that can look up a record's key or order, or nil.
+func (s *Settings) PolicyOfRecord(rec onced.Record) *Policy {
 	for _, p := range s.Policies {
-		if p.CanProbe() && slices.Contains(p.services, rec.Service) {
+		if p.HasLookup() && slices.Contains(p.services, rec.Service) {
 			return p
 		}
+	}
+	return nil
+}
+
+// PolicyForLookup is like PolicyOfRecord, but only for a route that can look up the key.
+func (s *Settings) PolicyForLookup(rec onced.Record) *Policy {
+	if p := s.PolicyOfRecord(rec); p.CanProbe() {
+		return p
 	}
 	return nil
 }

@@ -223,6 +223,48 @@ func (m Match) Payment(r fingerprint.Request) (*onced.Payment, *url.URL, error) 
 		}
 		values = append(values, value)
 	}
+	return m.Policy.payment(values)
+}
+
+// PaymentOf is like Payment for the record of a matching request. Both results are nil if the route no longer pays that order, or
+// if its lookup needs more than the order and the path, which are all that the record has.
+func (m Match) PaymentOf(rec onced.Record) (*onced.Payment, *url.URL) {
+	rules, order := &m.Policy.pays, rec.Subject.Labels[rec.Subject.Pays.Label]
+	parts := []string{order}
+	if len(rules.order) > 1 {
+		parts = strings.Split(order, "/")
+		for i, part := range parts {
+			parts[i], _ = url.PathUnescape(part)
+		}
+	}
+	var values []string
+	for i, l := range rules.sources {
+		switch {
+		case !strings.Contains(rules.lookup, numberedPart(i)): // The service reads it from a header of the client.
+			return nil, nil
+		case l.Kind == fingerprint.InPath:
+			value, _ := m.labelValue(l, fingerprint.Request{})
+			values = append(values, value)
+		case i < min(len(rules.order), len(parts)):
+			values = append(values, parts[i])
+		default:
+			return nil, nil
+		}
+	}
+	payment, lookup, err := m.Policy.payment(values)
+	if err != nil || slices.Contains(values, "") {
+		return nil, nil
+	}
+	own := onced.ReserveRequest{Pays: payment}.WithDefaults().Subject
+	if own.Pays.Name != rec.Subject.Pays.Name || own.Labels[own.Pays.Label] != order {
+		return nil, nil
+	}
+	return payment, lookup
+}
+
+// payment returns the results of Match.Payment for the values of paymentRules.sources.
+func (p *Policy) payment(values []string) (*onced.Payment, *url.URL, error) {
+	rules := &p.pays
 	lookup, err := renderProbe(rules.lookup, func(name string) string {
 		i, _ := strconv.Atoi(name[len(partMark):])
 		return values[i]
@@ -234,7 +276,7 @@ func (m Match) Payment(r fingerprint.Request) (*onced.Payment, *url.URL, error) 
 	if rules.origin != nil {
 		lookup.Scheme, lookup.Host = rules.origin.Scheme, rules.origin.Host
 	}
-	return &onced.Payment{Order: values[:len(rules.order)], Name: rules.guard.Name, Proof: rules.guard.Proof, Probes: m.Policy.CanProbe()}, lookup, nil
+	return &onced.Payment{Order: values[:len(rules.order)], Name: rules.guard.Name, Proof: rules.guard.Proof, Probes: p.CanProbe()}, lookup, nil
 }
 
 // This part reads the status of an order from the response to its lookup.

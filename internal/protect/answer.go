@@ -22,15 +22,18 @@ type Answerer struct {
 	Find    Finder
 	Timeout time.Duration // for sending an answer
 	Log     *slog.Logger
+
+	// FindOrder replaces Find for the questions about orders in the background. For Proof, see onced.Payment.
+	FindOrder func(ctx context.Context, q onced.Question) (onced.OrderStatus, error)
+	Proof     bool
 }
 
 // Answer looks up the operation of q, and reports the result. It logs failures, after which the cluster asks again.
 func (a *Answerer) Answer(ctx context.Context, q onced.Question) {
-	response, failure := CallWithin(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
+	r, failure := a.lookUp(ctx, q)
 	if ctx.Err() != nil {
 		return
 	}
-	r := AnswerTo(q, response, failure)
 	if r.Reason != "" {
 		a.Log.Warn("the lookup did not settle the outcome", "tenant", q.Tenant, "key_digest", q.Digest(), "error", failure)
 	}
@@ -45,6 +48,20 @@ func (a *Answerer) Answer(ctx context.Context, q onced.Question) {
 	if err != nil && onced.CodeOf(err) != onced.CodeStaleToken { // Otherwise, someone else was faster.
 		a.Log.Warn("sending the result of a lookup failed", "tenant", q.Tenant, "key_digest", q.Digest(), "error", err)
 	}
+}
+
+// lookUp returns the answer to q, and the error of the lookup.
+func (a *Answerer) lookUp(ctx context.Context, q onced.Question) (onced.AnswerRequest, error) {
+	if !q.Order {
+		response, err := CallWithin(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
+		return AnswerTo(q, response, err), err
+	}
+	status, err := CallWithin(ctx, q.Within, func(ctx context.Context) (onced.OrderStatus, error) { return a.FindOrder(ctx, q) })
+	r := onced.AnswerRequest{ID: q.ID, Token: q.Token, OrderStatus: status, Proof: a.Proof}
+	if err != nil {
+		r.OrderStatus, r.Reason = onced.OrderUnknown, "the lookup of the order failed; see the log of the service"
+	}
+	return r, err
 }
 
 // AnswerTo returns the answer for the result of a Finder. Its reason omits the error, which can contain private data.

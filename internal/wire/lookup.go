@@ -33,15 +33,18 @@ func (b questionBody) question() onced.Question {
 }
 
 type questionsBody struct {
-	Name       string `json:"name"`
+	Name       string `json:"name,omitzero"`
 	Scope      string `json:"scope"`
 	Limit      int    `json:"limit,omitzero"`
 	Operations bool   `json:"operations,omitzero"`
+	Order      string `json:"order,omitzero"`
+	Key        string `json:"key,omitzero"`
+	Token      token  `json:"token,omitzero"`
 }
 
 // EncodeQuestions returns the body of POST /v1/lookups.
 func EncodeQuestions(r onced.QuestionsRequest) []byte {
-	return encode(questionsBody{r.Name, r.Scope, r.Limit, r.Operations})
+	return encode(questionsBody{r.Name, r.Scope, r.Limit, r.Operations, r.Order, string(r.Key), token(r.Token)})
 }
 
 // DecodeQuestions decodes the body of POST /v1/lookups.
@@ -50,7 +53,10 @@ func DecodeQuestions(data []byte) (onced.QuestionsRequest, error) {
 	if err := decodeRequest(data, &b); err != nil {
 		return onced.QuestionsRequest{}, err
 	}
-	r := onced.QuestionsRequest{Name: b.Name, Scope: b.Scope, Limit: b.Limit, Operations: b.Operations}
+	r := onced.QuestionsRequest{
+		Name: b.Name, Scope: b.Scope, Limit: b.Limit, Operations: b.Operations,
+		Order: b.Order, Key: onced.Key(b.Key), Token: onced.Token(b.Token),
+	}
 	return r, r.Validate()
 }
 
@@ -86,15 +92,20 @@ func DecodeQuestionsResult(data []byte) (onced.QuestionsResult, error) {
 
 type answerBody struct {
 	Token    token         `json:"token"`
-	Outcome  string        `json:"outcome"`
+	Outcome  string        `json:"outcome,omitzero"`
 	Response *responseBody `json:"response,omitzero"`
 	Reason   string        `json:"reason,omitzero"`
+
+	OrderStatus onced.OrderStatus `json:"order_status,omitzero"`
+	Proof       bool              `json:"proof,omitzero"`
 }
 
 // EncodeAnswer returns the body of an answer call.
 func EncodeAnswer(r onced.AnswerRequest) []byte {
-	b := answerBody{token(r.Token), onced.AttemptUnknown, newShortResponse(r.Response), r.Reason}
+	b := answerBody{token(r.Token), onced.AttemptUnknown, newShortResponse(r.Response), r.Reason, r.OrderStatus, r.Proof}
 	switch {
+	case r.OrderStatus != "":
+		b.Outcome = ""
 	case r.Response != nil:
 		b.Outcome = onced.AttemptExecuted
 	case r.NotExecuted:
@@ -114,11 +125,15 @@ func DecodeAnswer(data []byte, id onced.ID) (onced.AnswerRequest, error) {
 	switch {
 	case err != nil:
 		return onced.AnswerRequest{}, err
+	case b.OrderStatus != "" && b.Outcome != "":
+		return onced.AnswerRequest{}, invalid(`an answer cannot have an "outcome" and an "order_status"`)
+	case b.OrderStatus != "" && response == nil:
 	case b.Outcome != onced.AttemptExecuted && b.Outcome != onced.AttemptNotExecuted && b.Outcome != onced.AttemptUnknown:
 		return onced.AnswerRequest{}, invalid(`the outcome is %.40q; expected "executed", "not_executed", or "unknown"`, b.Outcome)
 	case (b.Outcome == onced.AttemptExecuted) != (response != nil):
 		return onced.AnswerRequest{}, invalid(`a "response" is required for the outcome "executed", and only for it`)
 	}
 	r := onced.AnswerRequest{ID: id, Token: onced.Token(b.Token), Response: response, NotExecuted: b.Outcome == onced.AttemptNotExecuted, Reason: b.Reason}
+	r.OrderStatus, r.Proof = b.OrderStatus, b.Proof
 	return r, r.Validate()
 }

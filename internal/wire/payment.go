@@ -15,26 +15,30 @@ const PaysHeader = "Onced-Pays"
 
 // paymentBody is a onced.Payment.
 type paymentBody struct {
-	Order  orderParts        `json:"order"`
-	Name   string            `json:"name,omitzero"`
-	Proof  bool              `json:"proof,omitzero"`
-	Probes bool              `json:"probes,omitzero"`
-	Answer onced.OrderAnswer `json:"answer,omitzero"`
-	Within positiveDuration  `json:"within,omitzero"`
+	Order  orderParts         `json:"order"`
+	Name   string             `json:"name,omitzero"`
+	Proof  bool               `json:"proof,omitzero"`
+	Probes bool               `json:"probes,omitzero"`
+	Answer onced.OrderAnswer  `json:"answer,omitzero"`
+	Within positiveDuration   `json:"within,omitzero"`
+	Lookup *onced.OrderLookup `json:"lookup,omitzero"`
 }
 
 func newPayment(p *onced.Payment) *paymentBody {
 	if p == nil {
 		return nil
 	}
-	return &paymentBody{p.Order, p.Name, p.Proof, p.Probes, p.Answer, positiveDuration(p.Within)}
+	return &paymentBody{p.Order, p.Name, p.Proof, p.Probes, p.Answer, positiveDuration(p.Within), p.Lookup}
 }
 
 func (b *paymentBody) payment() *onced.Payment {
 	if b == nil {
 		return nil
 	}
-	return &onced.Payment{Order: b.Order, Name: b.Name, Proof: b.Proof, Probes: b.Probes, Answer: b.Answer, Within: time.Duration(b.Within)}
+	return &onced.Payment{
+		Order: b.Order, Name: b.Name, Proof: b.Proof, Probes: b.Probes, Answer: b.Answer, Within: time.Duration(b.Within),
+		Lookup: b.Lookup,
+	}
 }
 
 // orderParts is a string, an integer, or a list of them.

@@ -10,6 +10,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/store"
 )
@@ -44,31 +46,43 @@ func (k *Calls) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.
 		return onced.QuestionsResult{}, Unavailable(err)
 	}
 	take := k.dueLookups.take
-	if r.Operations {
+	switch {
+	case r.Key != "":
+		take = takeAttempt
+	case r.Operations:
 		take = k.dueResumes.take
 	}
 	due, after, err := take(k.table, r)
 	if err != nil {
 		return onced.QuestionsResult{}, Unavailable(err)
 	}
-	results, errs := make([]fsm.Result, len(due)), make([]error, len(due))
+	submit := func(c *command.Command) (fsm.Result, error) { return k.submit(ctx, c, propose.CallerOwner) }
+	questions, errs := make([]*onced.Question, len(due)), make([]error, len(due))
 	var asking sync.WaitGroup
 	for i, d := range due {
-		asking.Go(func() {
-			results[i], errs[i] = k.submit(ctx, fsm.AskCommand(d.ID, onced.Token(d.Row.Token), rand.Text()), propose.CallerOwner)
-		})
+		asking.Go(func() { questions[i], errs[i] = fsm.Ask(r, d.ID, d.Row, rand.Text(), submit) })
 	}
 	asking.Wait()
 	granted := onced.QuestionsResult{PollAfter: after}
-	for i, result := range results {
-		if result.Outcome == fsm.OutcomeAsk {
-			granted.Questions = append(granted.Questions, fsm.QuestionOf(due[i].ID, result.Row))
+	for _, q := range questions {
+		if q != nil {
+			granted.Questions = append(granted.Questions, *q)
 		}
 	}
 	if len(granted.Questions) == 0 {
 		err = cmp.Or(errs...)
 	}
 	return granted, err
+}
+
+// takeAttempt is like dueLookups.take for the attempt that a gateway has named. Only the log knows the exact time.
+func takeAttempt(table *store.Table, r onced.QuestionsRequest) ([]store.ListRow, time.Duration, error) {
+	id := onced.ID{Tenant: r.Tenant, Scope: r.Scope, Key: r.Key}
+	row, err := table.Row(id)
+	if row == nil || !fsm.AsksFor(r, id, row) || table.Meta().FeatureLevel() < admin.ServiceLevel {
+		return nil, pollInterval, err
+	}
+	return []store.ListRow{{ID: id, Row: row}}, pollInterval, nil
 }
 
 // dueLookups shares one scan of the open records among all services that poll.
@@ -78,7 +92,7 @@ type dueLookups struct {
 	rows  map[lookupName][]store.ListRow
 }
 
-type lookupName struct{ name, scope, caller string }
+type lookupName struct{ name, scope, caller, order string }
 
 // take removes the records that the caller of r should look up now. It also returns when it should call again.
 func (d *dueLookups) take(table *store.Table, r onced.QuestionsRequest) (taken []store.ListRow, after time.Duration, err error) {
@@ -89,7 +103,10 @@ func (d *dueLookups) take(table *store.Table, r onced.QuestionsRequest) (taken [
 			return nil, 0, err
 		}
 	}
-	name := lookupName{r.Name, r.Scope, r.Caller}
+	name := lookupName{r.Name, r.Scope, r.Caller, ""}
+	if r.Order != "" {
+		name.scope, name.order = "", r.Order
+	}
 	taken, kept, more := takeRows(d.rows[name], r, cmp.Or(r.Limit, defaultQuestions))
 	if len(taken) > 0 {
 		d.rows[name] = kept
@@ -116,11 +133,18 @@ func takeRows(rows []store.ListRow, r onced.QuestionsRequest, limit int) (taken,
 func (d *dueLookups) scan(table *store.Table) error {
 	start, meta := time.Now(), table.Meta()
 	d.rows = map[lookupName][]store.ListRow{}
-	isDue := func(r *fsm.Row) bool { return meta.LookupDue(r) && r.Extra.Lookup != nil }
-	err := table.ListAll(store.ListQuery{Open: true, Match: isDue}, func(row store.ListRow) error {
-		l := row.Row.Extra.Lookup
-		if name := (lookupName{l.Name, row.ID.Scope, l.Caller}); len(d.rows[name]) < maxDueLookups {
+	add := func(name lookupName, row store.ListRow) {
+		if len(d.rows[name]) < maxDueLookups {
 			d.rows[name] = append(d.rows[name], row)
+		}
+	}
+	err := table.ListAll(store.ListQuery{Open: true, Match: func(r *fsm.Row) bool { return r.Extra != nil }}, func(row store.ListRow) error {
+		e := row.Row.Extra
+		if l := e.OrderLookup; l != nil && meta.OrderLookupDue(row.Row) {
+			add(lookupName{l.Name, "", l.Caller, e.Subject.Pays.Name}, row)
+		}
+		if l := e.Lookup; l != nil && meta.LookupDue(row.Row) {
+			add(lookupName{l.Name, row.ID.Scope, l.Caller, ""}, row)
 		}
 		return nil
 	})

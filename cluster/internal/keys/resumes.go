@@ -45,7 +45,7 @@ func (d *dueResumes) take(table *store.Table, r onced.QuestionsRequest) (taken [
 	if !time.Now().Before(d.stale) {
 		err = d.scan(table)
 	}
-	q := d.queues[lookupName{r.Name, r.Scope, r.Caller}]
+	q := d.queues[lookupName{r.Name, r.Scope, r.Caller, ""}]
 	if err != nil || q == nil {
 		return nil, pollInterval, err
 	}
@@ -68,7 +68,7 @@ func (d *dueResumes) scan(table *store.Table) error {
 	queues := map[lookupName]*resumeQueue{}
 	isNamed := func(r *fsm.Row) bool { return r.Extra != nil && r.Extra.Named != nil }
 	err := table.ListAll(store.ListQuery{Open: true, Match: isNamed}, func(row store.ListRow) error {
-		name := lookupName{row.Row.Extra.Named.Name, row.ID.Scope, row.Row.Extra.Named.Caller}
+		name := lookupName{row.Row.Extra.Named.Name, row.ID.Scope, row.Row.Extra.Named.Caller, ""}
 		if queues[name] == nil {
 			old := cmp.Or(d.queues[name], &resumeQueue{})
 			queues[name] = &resumeQueue{periodEnd: old.periodEnd, offers: old.offers}

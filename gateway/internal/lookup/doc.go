@@ -10,7 +10,8 @@
 //   - The [Resolver] looks up operations in the background (resolver.go).
 //   - [Resolver.SettleBlockers] looks up the operations for which a guard has refused a request (blocker.go).
 //
-// An [Order] is the lookup of a route with pays (order.go). It runs before an attempt, and the cluster judges its result.
+// An [Order] is the lookup of a route with pays (order.go). It runs before an attempt, or for the Resolver (payment.go). The
+// cluster judges its result.
 //
 // # Invariants
 //

@@ -2,16 +2,21 @@ package lookup
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/stored"
 )
 
-// Lookups use two internal records, which never determine whether an operation runs:
+// Lookups use these internal records, which never determine whether an operation runs:
 //
 //   - lookup: a lock, so that an operation has only one lookup at a time. It also provides the cluster's time.
-//   - recent: the pause between lookups by gateways that do not have the client's request.
+//   - keyTurn and orderTurn: the pause between lookups by gateways that do not have the client's request.
+const (
+	keyTurn   = "recent"
+	orderTurn = "recent-order"
+)
 
 const lookupLockSlack = 2 * time.Second // added to the lookup's timeout for the lock's lease
 
@@ -46,8 +51,8 @@ func (s Settler) unlockLookup(ctx context.Context, q *Query, l lookupLock) {
 
 // nextTurn returns when a gateway without the client's request may start the next lookup. The time is in the past if
 // there was no recent one. Without this pause, all gateways would look up an operation whose own gateway has failed.
-func (s Settler) nextTurn(ctx context.Context, q *Query) time.Time {
-	rec, err := s.Internal.Get(ctx, onced.GetRequest{ID: stored.NoteID("recent", q.ID), Stale: true})
+func (s Settler) nextTurn(ctx context.Context, kind string, id onced.ID) time.Time {
+	rec, err := s.Internal.Get(ctx, onced.GetRequest{ID: stored.NoteID(kind, id), Stale: true})
 	if err != nil {
 		return time.Time{}
 	}
@@ -55,10 +60,10 @@ func (s Settler) nextTurn(ctx context.Context, q *Query) time.Time {
 }
 
 // setNextTurn makes all gateways without the client's request wait before the next lookup.
-func (s Settler) setNextTurn(ctx context.Context, q *Query, pause time.Duration) {
+func (s Settler) setNextTurn(ctx context.Context, log *slog.Logger, kind string, id onced.ID, pause time.Duration) {
 	pause = max(pause, onced.MinRetention)
-	turn := onced.ReserveRequest{ID: stored.NoteID("recent", q.ID), Lease: pause, Retention: pause, OnLapse: onced.Retry}
+	turn := onced.ReserveRequest{ID: stored.NoteID(kind, id), Lease: pause, Retention: pause, OnLapse: onced.Retry}
 	if _, err := s.Internal.Reserve(ctx, turn); err != nil {
-		q.Log.Debug("gateway: other gateways may repeat a lookup", "error", err)
+		log.Debug("gateway: other gateways may repeat a lookup", "error", err)
 	}
 }

@@ -20,9 +20,10 @@ import (
 	"github.com/onced/onced/internal/stored"
 )
 
-// Deps are the dependencies of a Resolver. All are required.
+// Deps are the dependencies of a Resolver. All but Lookups are required.
 type Deps struct {
 	Settler
+	Lookups  onced.Lookups // nil means that orders are not looked up
 	Upstream *upstream.Client
 	Logger   *slog.Logger
 	Settings func() *routes.Settings           // returns the active settings
@@ -62,6 +63,7 @@ type unknownOperation struct {
 	since   time.Time     // when this gateway becomes responsible for the operation
 	next    time.Time     // when the next lookup is due
 	busy    bool          // a lookup is in flight
+	denials int           // of the lookups of its order; the lookup in flight owns this field
 }
 
 // The limits of a Resolver.
@@ -254,7 +256,7 @@ func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 		}
 		for _, rec := range page.Records {
 			age := time.Since(rec.UnknownSince().Time())
-			if age > MaxAge || r.QueryFor(rec, nil) == nil {
+			if age > MaxAge || !r.canSettle(rec) {
 				continue
 			}
 			due := time.Now()
@@ -269,26 +271,35 @@ func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 	return pacer.Pause(10)
 }
 
+// canSettle reports whether this gateway has a lookup for an unknown record without the client's request.
+func (r *Resolver) canSettle(rec onced.Record) bool {
+	return r.QueryFor(rec, nil) != nil || r.paymentOf(rec, nil) != nil
+}
+
+// again returns when to repeat a lookup that has just failed.
+func (u *unknownOperation) again() time.Time {
+	return time.Now().Add(min(max(time.Since(u.since)/2, MinPause), MaxPause))
+}
+
 // resolve looks up an operation once and records the outcome. It returns when to try again, or the zero time if there
 // is nothing left to do.
 func (r *Resolver) resolve(ctx context.Context, u *unknownOperation) (next time.Time) {
 	age := time.Since(u.since)
-	again := func() time.Time { return time.Now().Add(min(max(age/2, MinPause), MaxPause)) }
 	if age > MaxAge {
 		return time.Time{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, (3+maxLookupRequests)*r.deps.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, (5+maxLookupRequests)*r.deps.RequestTimeout)
 	defer cancel()
 	rec, err := r.deps.Keeper.Get(ctx, onced.GetRequest{ID: u.id})
 	switch {
 	case onced.CodeOf(err) == onced.CodeKeyNotFound:
 		return time.Time{}
 	case err != nil:
-		return again()
+		return u.again()
 	case rec.Token != u.token: // another attempt has started, perhaps for another request
 		return time.Time{}
 	case rec.State == onced.StateInProgress: // this gateway has not recorded the unknown outcome yet
-		return again()
+		return u.again()
 	case rec.State != onced.StateUnknown:
 		return time.Time{}
 	case rec.UnknownReason == stored.UnconfirmedRejection && age < retriesFirst:
@@ -299,34 +310,45 @@ func (r *Resolver) resolve(ctx context.Context, u *unknownOperation) (next time.
 		q = cmp.Or(r.QueryFor(rec, nil), q)
 	}
 	if q == nil {
-		return time.Time{}
+		return r.resolveOrder(ctx, u, rec)
 	}
+	next, result := r.resolveKey(ctx, u, rec, q)
+	if result != Failed {
+		return next
+	}
+	r.resolveOrder(ctx, u, rec) // The lookup by key sets the pace, because it must come first each time.
+	return next
+}
+
+// resolveKey is resolve for the lookup by key. The result is "" if it has sent none.
+func (r *Resolver) resolveKey(ctx context.Context, u *unknownOperation, rec onced.Record, q *Query) (next time.Time, result Result) {
 	if u.request == nil {
-		if turn := r.deps.nextTurn(ctx, q); time.Now().Before(turn) {
-			return turn.Add(rand.N(time.Second)) // otherwise, the gateway next to the leader would always be first
+		if turn := r.deps.nextTurn(ctx, keyTurn, q.ID); time.Now().Before(turn) {
+			return turn.Add(rand.N(time.Second)), "" // otherwise, the gateway next to the leader would always be first
 		}
 	}
-	err = r.deps.Settle(ctx, q, rec, Options{}, func(f Finding) {
+	err := r.deps.Settle(ctx, q, rec, Options{}, func(f Finding) {
+		result = f.Result
 		r.deps.Observe(q.Match.Policy.Match, f.Result)
 		if r.deps.record(ctx, rec, f) {
 			return
 		}
 		// After Ambiguous, the next turn ends without a lookup.
-		next = again()
+		next = u.again()
 		if f.Result == TooEarly { // the next lookup can settle the outcome
 			next = earlier(next, time.Now().Add(q.Match.Policy.AttemptWindow(rec).Ends(rec).Sub(f.Now)))
 		}
 		if pause := time.Until(next); u.request == nil && pause > 0 {
-			r.deps.setNextTurn(ctx, q, pause)
+			r.deps.setNextTurn(ctx, q.Log, keyTurn, q.ID, pause)
 			if f.Result == Failed {
 				next = next.Add(pause / 4) // another gateway may be able to reach the service
 			}
 		}
 	})
 	if err != nil { // a duplicate or another gateway is looking up the operation
-		return again()
+		return u.again(), ""
 	}
-	return next
+	return next, result
 }
 
 func earlier(a, b time.Time) time.Time {
@@ -345,7 +367,8 @@ func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
 		if policy = cfg.PolicyForLookup(rec); policy == nil || !r.deps.Owns(rec) {
 			return nil
 		}
-		if request = requestOf(cfg, rec); request == nil {
+		var hasAccount bool
+		if request, hasAccount = requestOf(cfg, rec); !hasAccount {
 			return nil
 		}
 	}
@@ -366,17 +389,15 @@ func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
 	return q
 }
 
-// requestOf returns a request with the target and the account of a record, and the credentials in lookup_headers. It
-// returns nil if the account's header is not known, or if the record does not contain the complete URL.
-func requestOf(cfg *routes.Settings, rec onced.Record) *http.Request {
+// requestOf returns a request with the target of a record and the credentials in lookup_headers, or nil if the record does not
+// contain the complete URL. hasAccount reports whether the request also names the record's account.
+func requestOf(cfg *routes.Settings, rec onced.Record) (r *http.Request, hasAccount bool) {
 	t, ok := outbound.ParseTarget(rec.Request)
 	if !ok || t.String() != rec.Request {
-		return nil
+		return nil, false
 	}
-	h := http.Header{}
-	maps.Copy(h, cfg.ProbeHeaders)
-	if !cfg.Account.SetTenant(h, rec.Tenant) {
-		return nil
-	}
-	return outbound.WithRequestID(t.Addressed(&http.Request{Method: t.Method, URL: &url.URL{Path: t.URL.Path, RawPath: t.URL.RawPath}, Header: h}))
+	r = &http.Request{Method: t.Method, URL: &url.URL{Path: t.URL.Path, RawPath: t.URL.RawPath}, Header: http.Header{}}
+	maps.Copy(r.Header, cfg.ProbeHeaders)
+	hasAccount = cfg.Account.SetTenant(r.Header, rec.Tenant)
+	return outbound.WithRequestID(t.Addressed(r)), hasAccount
 }

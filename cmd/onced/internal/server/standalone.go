@@ -144,7 +144,7 @@ func (g *standaloneGateway) rejectOtherClusters(next http.Handler) http.Handler 
 
 func (g *standaloneGateway) gatewayDeps() gateway.Deps {
 	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
-	d.Routes, d.Report = g.cluster, g.findings.Set
+	d.Routes, d.Lookups, d.Report = g.cluster, g.cluster, g.findings.Set
 	d.Secret, d.VerbatimSecret = g.settings.Secret.Value, g.settings.Secret.Verbatim
 	d.RequestTimeout, d.Console = g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
 	return d
