@@ -89,16 +89,25 @@ var namedRow = func() fsm.Row {
 	return row
 }()
 
+// payingRow has the field of feature level 14 that excludes Named.
+var payingRow = func() fsm.Row {
+	row, e := orderRow, *orderRow.Extra
+	e.OrderLookup = &fsm.OrderLookup{OrderLookup: onced.OrderLookup{Name: "n", Input: "7", Caller: "c"}, Count: 1, AskedAt: 2}
+	row.Extra = &e
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
 	e := namedRow.Extra
-	for _, part := range []any{namedRow, *e, *e.Named, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Subject.Pays, e.Standing} {
+	for _, part := range []any{namedRow, *e, *e.Named, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Subject.Pays, e.Standing,
+		*payingRow.Extra.OrderLookup, payingRow.Extra.OrderLookup.OrderLookup} {
 		for field, value := range reflect.ValueOf(part).Fields() {
-			if value.IsZero() && field.Name != "Detached" {
+			if value.IsZero() && field.Name != "Detached" && field.Name != "OrderLookup" {
 				t.Errorf("set %s in namedRow, so that this test verifies its encoding", field.Name)
 			}
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "order": orderRow, "named": namedRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "order": orderRow, "named": namedRow, "paying": payingRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

@@ -850,7 +850,7 @@ function delayServers(drain) {
 
 // ---- background.cjs -------------------------------------------------------------------------------------------------
 //
-// Looks keys up and resumes named operations in the background, so that they end even if no client retries.
+// Looks keys and orders up, and resumes named operations in the background, so that they end even if no client retries.
 //
 // The node hands each question to one of the processes that poll with the name and the scope of its record.
 
@@ -860,7 +860,7 @@ function delayServers(drain) {
 /**
  * @typedef {object} Poller
  * @property {Backend} client
- * @property {{ name: string, scope: string, operations?: true }} query
+ * @property {{ name: string, scope: string, operations?: true, order?: string }} query
  * @property {{ find: Function, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
  * @property {(...args: any[]) => Promise<any>} [call] serves the callers of an operation, also those of the registrations that it replaces
@@ -891,6 +891,9 @@ function register(client, lookup, scope) {
   return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
 }
 
+/** @type {(poller: Poller) => () => Promise<void>} is like register, for orders */
+const registerOrders = poller => startPoller(poller, lookupPolling).close
+
 /**
  * Returns the registration that serves the callers of another one. In a build of Next.js, each copy keeps its callers,
  * because it could be a different function with the same steps.
@@ -916,8 +919,8 @@ function registerResumes(poller) {
 
 /** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
 function startPoller(poller, polling) {
-  const { client, lookup, query: { name, scope, operations } } = poller
-  const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
+  const { client, lookup, query: { name, scope, operations, order = '' } } = poller
+  const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : order && JSON.stringify(order))
   const origin = originOf(client, lookup.find)
   const namesakes = [...registrations].filter(other => other.id === id)
   const rivals = namesakes.filter(other => other.lookup.find !== lookup.find)
@@ -4265,9 +4268,10 @@ function encodeInput(input) {
 // The node takes the order, and decides what its status means. This module only runs the user's lookup, and repeats the
 // reserve with the answer.
 
-/** @import { Log, PaymentField, Pays, Question } from './types.cjs' */
+/** @import { Backend, Log, PaymentField, Pays, Question } from './types.cjs' */
 
 const maxOrderParts = 4
+const maxOrderInput = 16 << 10 // bytes
 const observedLookupTime = 1000 // by which a lookup can delay a request that runs in any case
 const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
 
@@ -4275,10 +4279,10 @@ const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
  * Returns the option pays with its defaults. Throws a TypeError if it is invalid.
  * @param {any} value
  * @param {boolean} hasRequest whether the order is a function of a request
- * @param {string[]} [more] the fields that the caller reads
+ * @param {string[]} [more] the further fields that it can have
  * @returns {Pays | undefined}
  */
-function readPays(value, hasRequest, more = []) {
+function readPays(value, hasRequest, more = ['lookupName']) {
   if (value === undefined) return undefined
   if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
   const { order, lookup, proof = false, name = 'payment', ...others } = value
@@ -4291,7 +4295,8 @@ function readPays(value, hasRequest, more = []) {
     [typeof proof !== 'boolean', 'pays.proof must be true or false'],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
-  return { order, lookup, proof, name: checkName('pays.name', name) }
+  const lookupName = others.lookupName === undefined ? undefined : checkName('pays.lookupName', others.lookupName)
+  return { order, lookup, lookupName, proof, name: checkName('pays.name', name) }
 }
 
 /**
@@ -4317,9 +4322,11 @@ class Payment {
    * @param {string | undefined} account
    * @param {Log} log
    */
-  constructor({ order, lookup, proof, name, within }, account, log) {
+  constructor({ order, lookup, lookupName, proof, name, within }, account, log) {
     /** @type {PaymentField} for a reserve without an answer */
     this.field = { order: partsOfOrder(order), name, proof, within }
+    const input = lookupName && JSON.stringify({ order, account }, (_, value) => typeof value === 'bigint' ? { bigint: `${value}` } : value)
+    if (input && Buffer.byteLength(input) <= maxOrderInput) this.field.lookup = { name: lookupName, input }
     this.find = (/** @type {AbortSignal} */ signal) => lookup(order, { signal, account })
     this.log = log
   }
@@ -4338,7 +4345,7 @@ class Payment {
       if (wait === 0 && ++late > maxQuestions) {
         throw new OncedError('request_in_progress', 'the order has changed during each of its lookups', { retry_after: 1 })
       }
-      const answer = { token: result.question.token, status: await this.#status(parseDuration(result.question.within)) }
+      const answer = { token: result.question.token, status: await this.status(parseDuration(result.question.within)) }
       wait = Math.max(waitUntil - performance.now(), 0)
       result = await reserve(wait, { ...this.field, answer }, result)
     }
@@ -4347,7 +4354,7 @@ class Payment {
 
   /** @returns {Promise<PaymentField>} the field for an operation that runs in any case, and therefore gets no question */
   async observe() {
-    return { ...this.field, answer: { status: await this.#status(observedLookupTime) } }
+    return { ...this.field, answer: { status: await this.status(observedLookupTime) } }
   }
 
   /**
@@ -4356,7 +4363,7 @@ class Payment {
    * @returns {Promise<PaymentField>}
    */
   async admit(timeout) {
-    const status = await this.#status(lookupTime(timeout))
+    const status = await this.status(lookupTime(timeout))
     if (status === 'unpaid' || status === 'failed') return { ...this.field, answer: { status } }
     if (status === 'paid') throw alreadyPaid()
     throw new OncedError('guard_in_progress', 'A payment of the order may still succeed.', { retry_after: 1 })
@@ -4367,7 +4374,7 @@ class Payment {
    * @param {number} limit in milliseconds
    * @returns {Promise<string>}
    */
-  async #status(limit) {
+  async status(limit) {
     const controller = new AbortController()
     const { signal } = controller
     const aborted = new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
@@ -4385,6 +4392,29 @@ class Payment {
       clearTimeout(timer)
     }
   }
+}
+
+/**
+ * Starts to settle the interrupted payments that have the lookupName and the name of pays.
+ * @param {Backend} client
+ * @param {Pays} pays
+ * @param {Log} log
+ * @returns {() => Promise<void>} stops it
+ */
+function lookUpOrders(client, pays, log) {
+  /** @type {(question: Question, background?: AbortSignal) => Promise<void>} Errors are only logged, because the node asks again. */
+  const handle = async (question, background) => {
+    try {
+      const { order, account } = JSON.parse(String(question.input), (_, value) => value?.bigint ? BigInt(value.bigint) : value)
+      const status = await new Payment({ ...pays, order }, account, log).status(parseDuration(question.within))
+      await client.answer(question, { order_status: status, proof: pays.proof }, { scope: question.scope, account }, background)
+    } catch (error) {
+      const isOutdated = error instanceof OncedError && error.code === 'stale_token'
+      if (!isOutdated && !background?.aborted) log.warn(`onced: storing the status of an order failed: ${error}`)
+    }
+  }
+  const query = { name: checkName('pays.lookupName', pays.lookupName), scope: '', order: pays.name }
+  return registerOrders({ client, query, lookup: { find: pays.lookup, log }, handle })
 }
 
 // ---- named.cjs ------------------------------------------------------------------------------------------------------
@@ -4704,6 +4734,11 @@ class Client {
     return registerLookup(this, name, find, options)
   }
 
+  /** Settles the interrupted payments of the calls of once that have the same lookupName in pays. */
+  lookUpOrders(pays) {
+    return { close: lookUpOrders(this, readPays(pays ?? null, false), this.log) }
+  }
+
   /** Registers an operation that any process with its name can finish, and returns the function that calls it. */
   operation(name, fn, options) {
     return registerOperation(this, name, fn, options)
@@ -4717,8 +4752,8 @@ class Client {
   }
 
   /** Sends the result of a lookup. */
-  answer({ key, token }, { outcome, reason, response }, options, background) {
-    const body = () => ({ token, outcome, reason, ...response && completion(response) })
+  answer({ key, token }, { response, ...answer }, options, background) {
+    const body = () => ({ token, ...answer, ...response && completion(response) })
     const timeout = Math.min(this.timeout, callTimeout)
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }
@@ -8032,7 +8067,7 @@ class Warnings {
 //
 // Turns the options of a middleware into its settings, its client, and its background lookups.
 
-/** @import { Identity, Response, Settings } from './types.cjs' */
+/** @import { Identity, Pays, Response, Settings } from './types.cjs' */
 
 /**
  * @param {any} options
@@ -8051,14 +8086,23 @@ function setUp(options) {
   /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
   const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
   settings.lookup = find && settings.mode === 'protect' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
-  const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
+  const stops = settings.lookup ? [register(client, settings.lookup, settings.scope)] : []
+  if (settings.mode === 'protect') stops.push(...namedPayments(settings.rules).map(pays => lookUpOrders(client, pays, log)))
   settings.warnings = new Warnings(client, log)
   const close = async () => {
     settings.warnings.close()
-    await unregister?.()
+    await Promise.all(stops.map(stop => stop()))
     if (!settings.client) await client.close()
   }
   return { settings, client, close }
+}
+
+/** @type {(rules: import('./rules.cjs').Rule[]) => Pays[]} returns the options pays with a lookupName, without equal ones */
+function namedPayments(rules) {
+  const all = rules.flatMap(({ pays }) => pays?.lookupName ? [pays] : [])
+  /** @type {(a: Pays, b: Pays) => boolean} */
+  const isSame = (a, b) => a.lookupName === b.lookupName && a.name === b.name && a.lookup === b.lookup
+  return all.filter((pays, i) => all.findIndex(other => isSame(other, pays)) === i)
 }
 
 /** @param {any} settings */
@@ -8276,4 +8320,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.f3007a4755ea089c')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.9c4eb0a9c822ca35')] ??= module.exports

@@ -81,6 +81,11 @@ export interface Pays<Source = Order> {
    * and `"failed"` free an unknown outcome, and does `"failed"` override a stored success. Default: `false`.
    */
   proof?: boolean
+  /**
+   * Makes the lookup also settle interrupted payments in the background, without a request. All instances of the service use
+   * the same name, such as `"shop/orders"`, and no other lookup of orders uses it. For `once`, also call `lookUpOrders`.
+   */
+  lookupName?: string
   /** The name within which orders are unique. Default: `"payment"`. */
   name?: string
 }
@@ -199,7 +204,7 @@ export interface NamedOperationOptions<Input, Result>
    */
   resumes?: boolean
   labels?: (input: Input) => Labels | null | undefined | Promise<Labels | null | undefined>
-  pays?: Pays<(input: Input) => Order | Promise<Order>> & {
+  pays?: Omit<Pays<(input: Input) => Order | Promise<Order>>, 'lookupName'> & {
     /** How long after the call a resume can start the payment. Default: `"1h"`. */
     within?: Duration
   }
@@ -462,6 +467,9 @@ export class Client {
     fn: Lookup<Result>,
     options?: { scope?: string } & DeclineOptions<Result>,
   ): Lookup<Result> & { close(): Promise<void> }
+
+  /** Settles the interrupted payments of the calls of `once` whose `pays` has the same `lookupName` and `name`. Call it at startup. */
+  lookUpOrders(pays: Omit<Pays, 'order'> & { lookupName: string }): { close(): Promise<void> }
 
   /**
    * Registers an operation that any process with its `name` finishes, even if its caller never retries. Call it at startup.

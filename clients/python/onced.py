@@ -4890,116 +4890,6 @@ def _invalid_input(problem: str) -> OncedError:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# The option pays, and the lookup of an order.
-#
-# The cluster takes the order, and judges the answer (section 3.19 of the specification). A client only calls the lookup, and
-# repeats its reserve.
-
-_MAX_ORDER_PARTS = 4
-_ORDER_STATUSES = "paid", "unpaid", "failed", "pending"
-
-
-@dataclass(frozen=True)
-class Pays:
-    """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
-
-    order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
-        function of the request that returns this, or the name of a placeholder, or a list of such names. In a named
-        operation, it is a function of the input.
-    lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
-        stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
-    proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
-        lookup free an order after an unknown outcome, or "failed" override a stored success.
-    name: an order is unique within this name, whatever the route, the scope, or the account.
-    within: how long after the call of a named operation a resume may start its payment. The default is one hour.
-
-    It requires timeout, and a token with the role "gateway".
-    """
-
-    order: Any
-    lookup: Callable[[Any], Any]
-    proof: bool = False
-    name: str = "payment"
-    within: float | str | None = None
-
-    def __post_init__(self) -> None:
-        if not callable(self.lookup):
-            raise ValueError(f"the lookup in pays is {self.lookup!r}; expected a function of the order")
-        if not isinstance(self.proof, bool):
-            raise ValueError(f"proof is {self.proof!r}; expected True or False")
-        _check_name("the name in pays", self.name)
-        within = _seconds("within", self.within)
-        if within is not None and (type(within) not in (int, float) or not 0.001 <= within < math.inf):
-            raise ValueError(f"within is {self.within!r}; expected a positive number of seconds, or a duration such as '1h'")
-
-
-def _check_pays(pays: Any, is_named: bool = False) -> None:
-    if pays is not None and not isinstance(pays, Pays):
-        raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
-    if pays and pays.within is not None and not is_named:
-        raise ValueError("within in pays limits the resumes of a named operation; remove it, or use Client.operation")
-
-
-def _parts_of(order: Any) -> list[Any]:
-    return list(order) if isinstance(order, (list, tuple)) else [order]
-
-
-def _invalid_order(problem: object) -> OncedError:
-    return OncedError("invalid_request", f"nothing was started, because the order is {problem}")
-
-
-def _call_in_loop(call: Callable[[], Any], limit: float) -> Any:
-    return _call_here(call, limit, _loop.get())
-
-
-class _Order:
-    """The order of one request, or of one call of once.
-
-    run calls the lookup, and awaits its result. With in_thread, that happens in another thread, so that the caller can stop
-    waiting. Otherwise, the lookup has the database connections of its caller.
-    """
-
-    def __init__(self, pays: Pays, value: Any, in_thread: bool,
-                 run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
-        self.pays, self.value, self.in_thread, self.run = pays, value, in_thread, run
-        parts = _parts_of(value)
-        if not 0 < len(parts) <= _MAX_ORDER_PARTS:
-            raise _invalid_order(f"a list of {len(parts)} parts; expected 1 to {_MAX_ORDER_PARTS}")
-        try:
-            self.parts = [_label_text(part) for part in parts]
-        except ValueError as problem:
-            raise _invalid_order(f"a list with a part that is {problem}" if len(parts) > 1 else problem) from None
-
-    def field(self, **answer: Any) -> dict[str, Any]:
-        """Returns the field "pays" of a reserve."""
-        within = {"within": f"{round(_seconds('within', self.pays.within) * 1000)}ms"} if self.pays.within else {}
-        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **within,
-                **({"answer": answer} if answer else {})}
-
-    def status(self, client: Client, limit: float) -> str:
-        """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
-        context, deadline = contextvars.copy_context(), time.monotonic() + limit
-
-        def call() -> Any:
-            return self.run(lambda: self.pays.lookup(self.value), limit)
-
-        try:
-            if self.in_thread and not client._in_memory:  # The subject is new, so that a hung call does not block its order.
-                found = client._order_lookups.call(object(), lambda: context.run(call), limit, None)
-            else:
-                found = call()
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
-            if isinstance(found, str) and found in _ORDER_STATUSES:
-                return found
-            shown = f"{found!r:.40}" if found is None or isinstance(found, (str, bool)) else f"a {type(found).__name__}"
-            raise TypeError(f'the lookup returned {shown}; expected "paid", "unpaid", "failed", or "pending"')
-        except (Exception, asyncio.CancelledError):
-            client.log.exception("the lookup of an order failed, so its status is unknown")
-            return "unknown"
-
-
-# ----------------------------------------------------------------------------------------------------------------
 # Tells the reload of a module from a second use of a name.
 
 
@@ -5104,6 +4994,12 @@ class _Polling:
         if not self.client._in_memory:
             self.start_in_workers()
 
+    def use(self) -> None:
+        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
+        latest = self.latest()
+        latest.loop = _running_loop() or latest.loop
+        latest.start()
+
     def start_in_workers(self) -> None:
         _restart_after_forks()
         if not self.is_preloading():
@@ -5194,12 +5090,6 @@ class _Poller(_Polling, _Finder):
     def is_like(self, twin: Any) -> bool:
         return super().is_like(twin) and type(twin.encode) is type(self.encode)
 
-    def use(self) -> None:
-        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
-        latest = self.latest()
-        latest.loop = _running_loop() or latest.loop
-        latest.start()
-
 
 def _pollers_lock() -> Any:
     return threading.RLock()
@@ -5219,6 +5109,156 @@ def _same_function(first: Any, second: Any) -> bool:
     return bool(first == second or getattr(first, "__code__", first) is getattr(second, "__code__", second) and all(
         getattr(first, name, None) == getattr(second, name, None)
         for name in ("__self__", "__closure__", "__defaults__", "__kwdefaults__")))
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The option pays, and the lookup of an order.
+#
+# The cluster takes the order, and judges the answer (section 3.19 of the specification). A client only calls the lookup, and
+# repeats its reserve.
+
+_MAX_ORDER_PARTS = 4
+_ORDER_STATUSES = "paid", "unpaid", "failed", "pending"
+
+
+@dataclass(frozen=True)
+class Pays:
+    """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
+
+    order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
+        function of the request that returns this, or the name of a placeholder, or a list of such names. In a named
+        operation, it is a function of the input.
+    lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
+        stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
+    proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
+        lookup free an order after an unknown outcome, or "failed" override a stored success.
+    name: an order is unique within this name, whatever the route, the scope, or the account.
+    within: how long after the call of a named operation a resume may start its payment. The default is one hour.
+    lookup_name: makes the lookup also settle interrupted payments in the background, without a request. All instances of
+        the service share the name, and no other lookup of orders may have it. For once, also call Client.look_up_orders.
+
+    It requires timeout, and a token with the role "gateway".
+    """
+
+    order: Any
+    lookup: Callable[[Any], Any]
+    proof: bool = False
+    name: str = "payment"
+    within: float | str | None = None
+    lookup_name: str | None = None
+
+    def __post_init__(self) -> None:
+        if not callable(self.lookup):
+            raise ValueError(f"the lookup in pays is {self.lookup!r}; expected a function of the order")
+        if not isinstance(self.proof, bool):
+            raise ValueError(f"proof is {self.proof!r}; expected True or False")
+        _check_name("the name in pays", self.name)
+        if self.lookup_name is not None:
+            _check_name("the lookup_name in pays", self.lookup_name)
+        within = _seconds("within", self.within)
+        if within is not None and (type(within) not in (int, float) or not 0.001 <= within < math.inf):
+            raise ValueError(f"within is {self.within!r}; expected a positive number of seconds, or a duration such as '1h'")
+
+
+def _check_pays(pays: Any, is_named: bool = False) -> None:
+    if pays is not None and not isinstance(pays, Pays):
+        raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
+    if pays and pays.within is not None and not is_named:
+        raise ValueError("within in pays limits the resumes of a named operation; remove it, or use Client.operation")
+    if pays and pays.lookup_name and is_named:
+        raise ValueError("a named operation looks its order up when it is resumed; remove lookup_name from pays")
+
+
+def _parts_of(order: Any) -> list[Any]:
+    return list(order) if isinstance(order, (list, tuple)) else [order]
+
+
+def _invalid_order(problem: object) -> OncedError:
+    return OncedError("invalid_request", f"nothing was started, because the order is {problem}")
+
+
+def _call_in_loop(call: Callable[[], Any], limit: float) -> Any:
+    return _call_here(call, limit, _loop.get())
+
+
+class _Order:
+    """The order of one request, or of one call of once.
+
+    run calls the lookup, and awaits its result. With in_thread, that happens in another thread, so that the caller can stop
+    waiting. Otherwise, the lookup has the database connections of its caller.
+    """
+
+    def __init__(self, pays: Pays, value: Any, in_thread: bool,
+                 run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
+        self.pays, self.value, self.in_thread, self.run = pays, value, in_thread, run
+        parts = _parts_of(value)
+        if not 0 < len(parts) <= _MAX_ORDER_PARTS:
+            raise _invalid_order(f"a list of {len(parts)} parts; expected 1 to {_MAX_ORDER_PARTS}")
+        try:
+            self.parts = [_label_text(part) for part in parts]
+        except ValueError as problem:
+            raise _invalid_order(f"a list with a part that is {problem}" if len(parts) > 1 else problem) from None
+
+    def field(self, **answer: Any) -> dict[str, Any]:
+        """Returns the field "pays" of a reserve."""
+        field: dict[str, Any] = {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof}
+        if self.pays.within:
+            field["within"] = f"{round(_seconds('within', self.pays.within) * 1000)}ms"
+        if self.pays.lookup_name:
+            field["lookup"] = {"name": self.pays.lookup_name, "input": _encode_order(self.value)}
+        return {**field, "answer": answer} if answer else field
+
+    def status(self, client: Client, limit: float) -> str:
+        """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
+        context, deadline = contextvars.copy_context(), time.monotonic() + limit
+
+        def call() -> Any:
+            return self.run(lambda: self.pays.lookup(self.value), limit)
+
+        try:
+            if self.in_thread and not client._in_memory:  # The subject is new, so that a hung call does not block its order.
+                found = client._order_lookups.call(object(), lambda: context.run(call), limit, None)
+            else:
+                found = call()
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
+            if isinstance(found, str) and found in _ORDER_STATUSES:
+                return found
+            shown = f"{found!r:.40}" if found is None or isinstance(found, (str, bool)) else f"a {type(found).__name__}"
+            raise TypeError(f'the lookup returned {shown}; expected "paid", "unpaid", "failed", or "pending"')
+        except (Exception, asyncio.CancelledError):
+            client.log.exception("the lookup of an order failed, so its status is unknown")
+            return "unknown"
+
+
+def _encode_order(order: Any) -> str:
+    """Returns the text from which _decode_order restores an order with its types. A lookup can miss 7 if it gets "7"."""
+    return json.dumps({"tuple": order} if isinstance(order, tuple) else order, default=lambda uuid: {"uuid": str(uuid)})
+
+
+def _decode_order(text: str) -> Any:
+    return json.loads(text, object_hook=lambda value: UUID(value["uuid"]) if "uuid" in value else tuple(value["tuple"]))
+
+
+class _OrderPoller(_Polling):
+    """Settles the interrupted payments that have the lookup_name and the name of pays. run is that of _Order."""
+
+    slots, max_pause = 8, 30
+
+    def __init__(self, client: Client, pays: Pays, run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
+        self.client, self.pays, self.function, self.run_lookup = client, pays, pays.lookup, run
+        self.kind, self.poll_fields = f"lookup of each {pays.name}", {"order": pays.name}
+        self.register(pays.lookup_name or "", "", _Origin(getattr(pays.lookup, "__globals__", {})))
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        _loop.set(self.loop)
+        try:
+            order = _Order(self.pays, _decode_order(asked["input"]), True, self.run_lookup)
+            status = order.status(self.client, _seconds("within", asked["within"]))
+            self.client._answer_about_order(asked, {"order_status": status, "proof": self.pays.proof})
+        except Exception as error:  # The cluster asks again.
+            if not (isinstance(error, OncedError) and error.code == "stale_token"):
+                self.client.log.error("the status of an order could not be stored: %s", error)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -6442,6 +6482,14 @@ class Client:
         """
         return Lookup(_Poller(self, name, scope or "", function, declined=declined))
 
+    def look_up_orders(self, **pays: Any) -> Callable[[], None]:
+        """Settles interrupted payments in the background. Call it when the process starts. The result stops it.
+
+        It is responsible for the calls of once whose Pays has the same lookup_name and name. Its arguments are those of
+        Pays, without order.
+        """
+        return _OrderPoller(self, Pays(None, **pays)).close
+
     def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
         """Registers an operation that this process also resumes in the background. Call it when the process starts.
 
@@ -6562,6 +6610,10 @@ class Client:
         finally:
             first.has_left = True
 
+    def _answer_about_order(self, asked: dict[str, Any], answer: dict[str, Any]) -> None:
+        self._call("POST", _path(asked["key"], "answer", asked["scope"]), {"token": asked["token"], **answer}, "state",
+                   tenant=asked["tenant"], timeout=CALL_TIMEOUT)
+
     def _reserve_fields(self, lease: Any, _tag: str, _limit: Any = None, **options: Any) -> dict:
         return {"owner": secrets.token_hex(16) + _tag, "lease": lease, "timeout": _limit,
                 **_with_label_fields(options, self.log)}
@@ -6570,7 +6622,7 @@ class Client:
         return self._post(key, call, {"token": token, **fields}, member, **options)
 
     def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, quiet=False,
-              began=None, uncertain=False, begins=False, may_withhold_wait=False) -> dict:
+              began=None, uncertain=False, begins=False, may_withhold_wait=False, tenant=None) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
         A quiet call leaves its failures to the caller. uncertain
         says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
@@ -6578,7 +6630,9 @@ class Client:
         probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
-            headers["Onced-Tenant"] = tenant_of(_account_name(account, self.log))
+            tenant = tenant_of(_account_name(account, self.log))
+        if tenant:
+            headers["Onced-Tenant"] = tenant
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         wait_until = (began or time.monotonic()) + wait
         deadline = wait_until + timeout
@@ -6756,6 +6810,10 @@ class AsyncClient:
                declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
         return self._client.lookup(name, function, scope=scope, declined=declined)
+
+    def look_up_orders(self, **pays: Any) -> Callable[[], None]:
+        """Is like Client.look_up_orders. Call it in the event loop that the lookup needs."""
+        return self._client.look_up_orders(**pays)
 
     def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
         """Is like Client.operation, and not asynchronous. Call it in the event loop in which the resumes must run."""
@@ -7497,7 +7555,8 @@ class _Middleware:
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
         self.updates = _update_routes(self.routes)
-        if any(route.labeler and route.labeler.pays for route in self.routes):
+        payments = [route.labeler.pays for route in self.routes if route.labeler and route.labeler.pays]
+        if payments:
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self._patterns = _Patterns(app, self.routes, self.client, self.log)
@@ -7511,12 +7570,16 @@ class _Middleware:
             self.client, scope or "", found_responses, observes=self.observes,
             on_lapse=on_lapse, timeout=timeout, lookup=lookup, lookup_name=lookup_name, by_account=lookup_by_account,
             steps=steps, on_unknown=on_unknown)
-        self.poller = self.policy.lookup
+        self.pollers = [self.policy.lookup] if self.policy.lookup else []
+        named = [] if self.observes else [each for each in payments if each.lookup_name]
+        kinds = [(each.lookup_name, each.name, each.lookup) for each in named]
+        self.pollers += [_OrderPoller(self.client, named[i], self._run_lookup) for i, kind in enumerate(kinds)
+                         if kind not in kinds[:i]]
 
     def close(self) -> None:
         """Stops the lookups in the background, and frees their name. A process does not have to call it before it ends."""
-        if self.poller:
-            self.poller.close()
+        for poller in self.pollers:
+            poller.close()
 
     def route(self, request: Request, *aliases: str) -> _Route | None:
         """Returns the element of protect that matches a request, or None.
@@ -7524,8 +7587,8 @@ class _Middleware:
         Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
         request is protected if any of these readings matches. aliases are other paths of the same handler.
         """
-        if self.poller:  # The server may have forked this process.
-            self.poller.use()
+        for poller in self.pollers:  # The server may have forked this process.
+            poller.use()
         self._patterns.check(request)
         keys = _values(request.headers, "idempotency-key")
         may_pass = not self.key and (self.optional and not keys or self.is_inside(keys, self.scope))
@@ -8161,9 +8224,9 @@ class ASGIMiddleware(_Middleware):
         If the application does not support these events, the middleware responds to them.
         """
         supported = False
-        if self.poller:
-            self.poller.open()  # A test can start an application again.
-            self.poller.use()
+        for poller in self.pollers:
+            poller.open()  # A test can start an application again.
+            poller.use()
 
         async def receive_event():
             nonlocal supported

@@ -51,6 +51,8 @@ type payRoute struct {
 	OncePer   bool   `json:"oncePer"`
 	Mode      string `json:"mode"`
 	Retention int    `json:"retention"` // in seconds
+
+	LookupName string `json:"lookupName"` // of pays; a gateway needs none
 }
 
 type payRoutes map[string]payRoute

@@ -1,4 +1,4 @@
-// Looks keys up and resumes named operations in the background, so that they end even if no client retries.
+// Looks keys and orders up, and resumes named operations in the background, so that they end even if no client retries.
 //
 // The node hands each question to one of the processes that poll with the name and the scope of its record.
 'use strict'
@@ -20,7 +20,7 @@ const { shutdown } = require('./shutdown.cjs')
 /**
  * @typedef {object} Poller
  * @property {Backend} client
- * @property {{ name: string, scope: string, operations?: true }} query
+ * @property {{ name: string, scope: string, operations?: true, order?: string }} query
  * @property {{ find: Function, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
  * @property {(...args: any[]) => Promise<any>} [call] serves the callers of an operation, also those of the registrations that it replaces
@@ -51,6 +51,9 @@ function register(client, lookup, scope) {
   return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
 }
 
+/** @type {(poller: Poller) => () => Promise<void>} is like register, for orders */
+const registerOrders = poller => startPoller(poller, lookupPolling).close
+
 /**
  * Returns the registration that serves the callers of another one. In a build of Next.js, each copy keeps its callers,
  * because it could be a different function with the same steps.
@@ -76,8 +79,8 @@ function registerResumes(poller) {
 
 /** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
 function startPoller(poller, polling) {
-  const { client, lookup, query: { name, scope, operations } } = poller
-  const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
+  const { client, lookup, query: { name, scope, operations, order = '' } } = poller
+  const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : order && JSON.stringify(order))
   const origin = originOf(client, lookup.find)
   const namesakes = [...registrations].filter(other => other.id === id)
   const rivals = namesakes.filter(other => other.lookup.find !== lookup.find)
@@ -150,4 +153,4 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   }
 }
 
-module.exports = { joinShutdown, pollersOf, register, registerResumes, servingFor }
+module.exports = { joinShutdown, pollersOf, register, registerOrders, registerResumes, servingFor }

@@ -17,6 +17,7 @@ const { registerOperation } = require('./named.cjs')
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
 const { Outage, isBusy, refusalReason, turnedAway } = require('./outage.cjs')
+const { lookUpOrders, readPays } = require('./payment.cjs')
 const { awaitCalls } = require('./running.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { readSubject, subjectFields } = require('./subject.cjs')
@@ -128,6 +129,11 @@ class Client {
     return registerLookup(this, name, find, options)
   }
 
+  /** Settles the interrupted payments of the calls of once that have the same lookupName in pays. */
+  lookUpOrders(pays) {
+    return { close: lookUpOrders(this, readPays(pays ?? null, false), this.log) }
+  }
+
   /** Registers an operation that any process with its name can finish, and returns the function that calls it. */
   operation(name, fn, options) {
     return registerOperation(this, name, fn, options)
@@ -141,8 +147,8 @@ class Client {
   }
 
   /** Sends the result of a lookup. */
-  answer({ key, token }, { outcome, reason, response }, options, background) {
-    const body = () => ({ token, outcome, reason, ...response && completion(response) })
+  answer({ key, token }, { response, ...answer }, options, background) {
+    const body = () => ({ token, ...answer, ...response && completion(response) })
     const timeout = Math.min(this.timeout, callTimeout)
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }

@@ -4,6 +4,7 @@
 // reserve with the answer.
 'use strict'
 
+const { registerOrders } = require('./background.cjs')
 const { OncedError, alreadyPaid } = require('./errors.cjs')
 const { checkName } = require('./features.cjs')
 const { lookupTime } = require('./limits.cjs')
@@ -11,9 +12,10 @@ const { maxQuestions } = require('./lookups.cjs')
 const { parseDuration } = require('./options.cjs')
 const { flawOfLabel, isPlainObject, labelText } = require('./subject.cjs')
 
-/** @import { Log, PaymentField, Pays, Question } from './types.cjs' */
+/** @import { Backend, Log, PaymentField, Pays, Question } from './types.cjs' */
 
 const maxOrderParts = 4
+const maxOrderInput = 16 << 10 // bytes
 const observedLookupTime = 1000 // by which a lookup can delay a request that runs in any case
 const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
 
@@ -21,10 +23,10 @@ const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
  * Returns the option pays with its defaults. Throws a TypeError if it is invalid.
  * @param {any} value
  * @param {boolean} hasRequest whether the order is a function of a request
- * @param {string[]} [more] the fields that the caller reads
+ * @param {string[]} [more] the further fields that it can have
  * @returns {Pays | undefined}
  */
-function readPays(value, hasRequest, more = []) {
+function readPays(value, hasRequest, more = ['lookupName']) {
   if (value === undefined) return undefined
   if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
   const { order, lookup, proof = false, name = 'payment', ...others } = value
@@ -37,7 +39,8 @@ function readPays(value, hasRequest, more = []) {
     [typeof proof !== 'boolean', 'pays.proof must be true or false'],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
-  return { order, lookup, proof, name: checkName('pays.name', name) }
+  const lookupName = others.lookupName === undefined ? undefined : checkName('pays.lookupName', others.lookupName)
+  return { order, lookup, lookupName, proof, name: checkName('pays.name', name) }
 }
 
 /**
@@ -63,9 +66,11 @@ class Payment {
    * @param {string | undefined} account
    * @param {Log} log
    */
-  constructor({ order, lookup, proof, name, within }, account, log) {
+  constructor({ order, lookup, lookupName, proof, name, within }, account, log) {
     /** @type {PaymentField} for a reserve without an answer */
     this.field = { order: partsOfOrder(order), name, proof, within }
+    const input = lookupName && JSON.stringify({ order, account }, (_, value) => typeof value === 'bigint' ? { bigint: `${value}` } : value)
+    if (input && Buffer.byteLength(input) <= maxOrderInput) this.field.lookup = { name: lookupName, input }
     this.find = (/** @type {AbortSignal} */ signal) => lookup(order, { signal, account })
     this.log = log
   }
@@ -84,7 +89,7 @@ class Payment {
       if (wait === 0 && ++late > maxQuestions) {
         throw new OncedError('request_in_progress', 'the order has changed during each of its lookups', { retry_after: 1 })
       }
-      const answer = { token: result.question.token, status: await this.#status(parseDuration(result.question.within)) }
+      const answer = { token: result.question.token, status: await this.status(parseDuration(result.question.within)) }
       wait = Math.max(waitUntil - performance.now(), 0)
       result = await reserve(wait, { ...this.field, answer }, result)
     }
@@ -93,7 +98,7 @@ class Payment {
 
   /** @returns {Promise<PaymentField>} the field for an operation that runs in any case, and therefore gets no question */
   async observe() {
-    return { ...this.field, answer: { status: await this.#status(observedLookupTime) } }
+    return { ...this.field, answer: { status: await this.status(observedLookupTime) } }
   }
 
   /**
@@ -102,7 +107,7 @@ class Payment {
    * @returns {Promise<PaymentField>}
    */
   async admit(timeout) {
-    const status = await this.#status(lookupTime(timeout))
+    const status = await this.status(lookupTime(timeout))
     if (status === 'unpaid' || status === 'failed') return { ...this.field, answer: { status } }
     if (status === 'paid') throw alreadyPaid()
     throw new OncedError('guard_in_progress', 'A payment of the order may still succeed.', { retry_after: 1 })
@@ -113,7 +118,7 @@ class Payment {
    * @param {number} limit in milliseconds
    * @returns {Promise<string>}
    */
-  async #status(limit) {
+  async status(limit) {
     const controller = new AbortController()
     const { signal } = controller
     const aborted = new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
@@ -133,4 +138,27 @@ class Payment {
   }
 }
 
-module.exports = { Payment, readPays }
+/**
+ * Starts to settle the interrupted payments that have the lookupName and the name of pays.
+ * @param {Backend} client
+ * @param {Pays} pays
+ * @param {Log} log
+ * @returns {() => Promise<void>} stops it
+ */
+function lookUpOrders(client, pays, log) {
+  /** @type {(question: Question, background?: AbortSignal) => Promise<void>} Errors are only logged, because the node asks again. */
+  const handle = async (question, background) => {
+    try {
+      const { order, account } = JSON.parse(String(question.input), (_, value) => value?.bigint ? BigInt(value.bigint) : value)
+      const status = await new Payment({ ...pays, order }, account, log).status(parseDuration(question.within))
+      await client.answer(question, { order_status: status, proof: pays.proof }, { scope: question.scope, account }, background)
+    } catch (error) {
+      const isOutdated = error instanceof OncedError && error.code === 'stale_token'
+      if (!isOutdated && !background?.aborted) log.warn(`onced: storing the status of an order failed: ${error}`)
+    }
+  }
+  const query = { name: checkName('pays.lookupName', pays.lookupName), scope: '', order: pays.name }
+  return registerOrders({ client, query, lookup: { find: pays.lookup, log }, handle })
+}
+
+module.exports = { Payment, lookUpOrders, readPays }

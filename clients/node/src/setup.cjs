@@ -9,11 +9,12 @@ const { callTimeout, navigationWait } = require('./limits.cjs')
 const { Lookup, foundResponse } = require('./lookups.cjs')
 const { registeredAs } = require('./once.cjs')
 const { middlewareOptions } = require('./options.cjs')
+const { lookUpOrders } = require('./payment.cjs')
 const { readRules } = require('./rules.cjs')
 const { guardsOf } = require('./subject.cjs')
 const { Warnings } = require('./warnings.cjs')
 
-/** @import { Identity, Response, Settings } from './types.cjs' */
+/** @import { Identity, Pays, Response, Settings } from './types.cjs' */
 
 /**
  * @param {any} options
@@ -32,14 +33,23 @@ function setUp(options) {
   /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
   const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
   settings.lookup = find && settings.mode === 'protect' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
-  const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
+  const stops = settings.lookup ? [register(client, settings.lookup, settings.scope)] : []
+  if (settings.mode === 'protect') stops.push(...namedPayments(settings.rules).map(pays => lookUpOrders(client, pays, log)))
   settings.warnings = new Warnings(client, log)
   const close = async () => {
     settings.warnings.close()
-    await unregister?.()
+    await Promise.all(stops.map(stop => stop()))
     if (!settings.client) await client.close()
   }
   return { settings, client, close }
+}
+
+/** @type {(rules: import('./rules.cjs').Rule[]) => Pays[]} returns the options pays with a lookupName, without equal ones */
+function namedPayments(rules) {
+  const all = rules.flatMap(({ pays }) => pays?.lookupName ? [pays] : [])
+  /** @type {(a: Pays, b: Pays) => boolean} */
+  const isSame = (a, b) => a.lookupName === b.lookupName && a.name === b.name && a.lookup === b.lookup
+  return all.filter((pays, i) => all.findIndex(other => isSame(other, pays)) === i)
 }
 
 /** @param {any} settings */

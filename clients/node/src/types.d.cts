@@ -39,7 +39,7 @@ export interface Question {
   within: string
   /** Whether it is about the order instead of the key. */
   order?: boolean
-  /** Of a named operation that is offered for a resume. */
+  /** Of a named operation that is offered for a resume, or of an order in the background. */
   input?: string
 }
 
@@ -80,6 +80,7 @@ export interface Subject {
 export interface Pays {
   order: unknown
   lookup: (order: unknown, context: { signal: AbortSignal; account?: string }) => unknown
+  lookupName?: string
   proof: boolean
   name: string
   within?: string
@@ -91,6 +92,7 @@ export interface PaymentField {
   name: string
   proof: boolean
   within?: string
+  lookup?: { name?: string; input: string }
   answer?: { token?: number; status: string }
 }
 
@@ -144,7 +146,7 @@ export interface Backend {
   realm: string
   onUnknown?: (event: UnknownEvent) => unknown
   get(key: string, place: Place): Promise<KeyRecord>
-  answer(question: Question, answer: Answer, place: Place, background?: AbortSignal): Promise<unknown>
+  answer(question: Question, answer: Answer | { order_status: string; proof: boolean }, place: Place, background?: AbortSignal): Promise<unknown>
   /** Is missing if the client has no background lookups. */
   questions?(
     body: { name: string; scope: string; limit: number; operations?: true },

@@ -221,8 +221,8 @@ class Reloads(Case):
     def test_lookup_of_a_middleware_that_is_created_later(self):
         first, second = (onced.ASGIMiddleware(print, ["POST /"], account=str, client=self.client, timeout=1, lookup_name="shop",
                                               lookup=self.load("def find(_): pass").find) for _ in range(2))
-        first.poller.open()  # as its lifespan does
-        self.assertEqual(POLLING._pollers, [second.poller])
+        first.pollers[0].open()  # as its lifespan does
+        self.assertEqual(POLLING._pollers, second.pollers)
 
     def test_other_duplicates(self):
         text = "def make(value): return shared.register(client, value)\ncheckout = make(1)"

@@ -23,10 +23,10 @@ func (c *Clients) shopperWithGuards(ctx context.Context, id int, random *rand.Ra
 	c.shopper(ctx, fmt.Sprintf("%s-order-guarded-%d", c.Prefix, id), history.Payment{}, random)
 }
 
-// shopperWithPays has keys that do not begin like those of the other orders, because the campaign waits until those are
-// settled. With pays, only the next attempt settles an unknown outcome.
+// shopperWithPays has keys for whose settlement the campaign waits before anyone pays again. So the lookups in the background
+// must settle the orders that their customers have left.
 func (c *Clients) shopperWithPays(ctx context.Context, id int, random *rand.Rand) {
-	c.shopper(ctx, fmt.Sprintf("%s-pays-%d", c.Prefix, id), history.Payment{Pays: true}, random)
+	c.shopper(ctx, fmt.Sprintf("%s-order-pays-%d", c.Prefix, id), history.Payment{Pays: true}, random)
 }
 
 func (c *Clients) shopperWithoutKeys(ctx context.Context, id int, random *rand.Rand) {
@@ -43,14 +43,17 @@ func (c *Clients) shopper(ctx context.Context, prefix string, kind history.Payme
 	for n := 0; c.Shop != nil && ctx.Err() == nil; n++ {
 		room <- struct{}{}
 		var keys sync.WaitGroup
-		count := keysPerOrder
-		if n%3 == 0 && !kind.Pays {
+		count, isAbandoned := keysPerOrder, n%3 == 0 && kind.Pays && !kind.Keyless
+		if isAbandoned { // Its only response is lost, and the customer never returns.
+			count = 1
+		} else if n%3 == 0 && !kind.Pays {
 			count *= 2
 		}
 		for i := range count {
 			p := history.Payment{Order: fmt.Sprintf("%s-%d", prefix, n), Refund: i >= keysPerOrder, Pays: kind.Pays, Keyless: kind.Keyless}
 			p.Key = fmt.Sprintf("%s-%d", p.Order, i)
-			body, leaves := object{"declined": random.IntN(4) == 0, "lost": random.IntN(10) == 0}, random.IntN(2) == 0
+			body := object{"declined": random.IntN(4) == 0, "lost": random.IntN(10) == 0 || isAbandoned}
+			leaves := random.IntN(2) == 0 || isAbandoned
 			givesUp := func(broken bool) bool { return ctx.Err() != nil || broken && leaves }
 			if !p.Keyless {
 				keys.Go(func() { c.pay(p, body, n+i, givesUp) })

@@ -29,9 +29,10 @@ func (s *Service) gatewaySettings(addr string) harness.Settings {
 		"routes": []harness.Settings{{
 			"match": "POST /charge", "key": "required", "lease": "2s", "timeout": "5s", "on_unknown": "lookup", "lookup": "GET /charges/{key}",
 		}, guardedRoute("pay", "once_per"), guardedRoute("refunds", "one_at_a_time"), {
-			// It has no lookup by key, so only the answers about an order settle its unknown outcomes.
+			// It has no lookup by key, so only the answers about an order settle its unknown outcomes. With a full URL, they
+			// also count from a gateway that has lost the customer's headers.
 			"match": "POST /orders/{order}/checkout", "key": "optional", "lease": "2s", "timeout": "5s", "wait": "300ms",
-			"pays": harness.Settings{"order": "path:order", "lookup": "GET /orders/{order}/payment", "proof": true},
+			"pays": harness.Settings{"order": "path:order", "lookup": "GET " + s.Shop.URL() + "/orders/{order}/payment", "proof": true},
 		}, billingRoute(billing.Hold), billingRoute(billing.Lookup), billingRoute(billing.Pays)},
 	}
 	if s.Name != onced.DefaultService {

@@ -229,9 +229,9 @@ class ASGIMiddleware(_Middleware):
         If the application does not support these events, the middleware responds to them.
         """
         supported = False
-        if self.poller:
-            self.poller.open()  # A test can start an application again.
-            self.poller.use()
+        for poller in self.pollers:
+            poller.open()  # A test can start an application again.
+            poller.use()
 
         async def receive_event():
             nonlocal supported

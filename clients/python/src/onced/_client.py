@@ -35,7 +35,7 @@ from ._nesting import _is_nested, _NotingError
 from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
-from ._orders import Pays
+from ._orders import Pays, _OrderPoller
 from ._outage import _CheckedSocket, _hurries, _is_down, _is_silent, _is_total_outage, _note_wait, _should_log, _watch_nodes
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller, _Polling
@@ -125,6 +125,14 @@ class Client:
         once, and is also the default for the calls that use this lookup.
         """
         return Lookup(_Poller(self, name, scope or "", function, declined=declined))
+
+    def look_up_orders(self, **pays: Any) -> Callable[[], None]:
+        """Settles interrupted payments in the background. Call it when the process starts. The result stops it.
+
+        It is responsible for the calls of once whose Pays has the same lookup_name and name. Its arguments are those of
+        Pays, without order.
+        """
+        return _OrderPoller(self, Pays(None, **pays)).close
 
     def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
         """Registers an operation that this process also resumes in the background. Call it when the process starts.
@@ -246,6 +254,10 @@ class Client:
         finally:
             first.has_left = True
 
+    def _answer_about_order(self, asked: dict[str, Any], answer: dict[str, Any]) -> None:
+        self._call("POST", _path(asked["key"], "answer", asked["scope"]), {"token": asked["token"], **answer}, "state",
+                   tenant=asked["tenant"], timeout=CALL_TIMEOUT)
+
     def _reserve_fields(self, lease: Any, _tag: str, _limit: Any = None, **options: Any) -> dict:
         return {"owner": secrets.token_hex(16) + _tag, "lease": lease, "timeout": _limit,
                 **_with_label_fields(options, self.log)}
@@ -254,7 +266,7 @@ class Client:
         return self._post(key, call, {"token": token, **fields}, member, **options)
 
     def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, quiet=False,
-              began=None, uncertain=False, begins=False, may_withhold_wait=False) -> dict:
+              began=None, uncertain=False, begins=False, may_withhold_wait=False, tenant=None) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
         A quiet call leaves its failures to the caller. uncertain
         says that an earlier try may have taken effect. A long outage refuses a call that begins an operation at once.
@@ -262,7 +274,9 @@ class Client:
         probe can reach another node than the try."""
         headers = self._headers()
         if account is not None:
-            headers["Onced-Tenant"] = tenant_of(_account_name(account, self.log))
+            tenant = tenant_of(_account_name(account, self.log))
+        if tenant:
+            headers["Onced-Tenant"] = tenant
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         wait_until = (began or time.monotonic()) + wait
         deadline = wait_until + timeout
@@ -440,6 +454,10 @@ class AsyncClient:
                declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
         return self._client.lookup(name, function, scope=scope, declined=declined)
+
+    def look_up_orders(self, **pays: Any) -> Callable[[], None]:
+        """Is like Client.look_up_orders. Call it in the event loop that the lookup needs."""
+        return self._client.look_up_orders(**pays)
 
     def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
         """Is like Client.operation, and not asynchronous. Call it in the event loop in which the resumes must run."""

@@ -25,7 +25,7 @@ from ._lookups import _FoundResponses
 from ._noorder import _find_without_order
 from ._observe import _Observation, _Observer
 from ._operation import Operation
-from ._orders import _Order, _call_in_loop
+from ._orders import _Order, _OrderPoller, _call_in_loop
 from ._outage import _should_log
 from ._pages import _is_navigation, _page
 from ._patterns import _Patterns, _is_success
@@ -167,7 +167,8 @@ class _Middleware:
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
                                  one_at_a_time=one_at_a_time, pays=pays)
         self.updates = _update_routes(self.routes)
-        if any(route.labeler and route.labeler.pays for route in self.routes):
+        payments = [route.labeler.pays for route in self.routes if route.labeler and route.labeler.pays]
+        if payments:
             _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self._patterns = _Patterns(app, self.routes, self.client, self.log)
@@ -181,12 +182,16 @@ class _Middleware:
             self.client, scope or "", found_responses, observes=self.observes,
             on_lapse=on_lapse, timeout=timeout, lookup=lookup, lookup_name=lookup_name, by_account=lookup_by_account,
             steps=steps, on_unknown=on_unknown)
-        self.poller = self.policy.lookup
+        self.pollers = [self.policy.lookup] if self.policy.lookup else []
+        named = [] if self.observes else [each for each in payments if each.lookup_name]
+        kinds = [(each.lookup_name, each.name, each.lookup) for each in named]
+        self.pollers += [_OrderPoller(self.client, named[i], self._run_lookup) for i, kind in enumerate(kinds)
+                         if kind not in kinds[:i]]
 
     def close(self) -> None:
         """Stops the lookups in the background, and frees their name. A process does not have to call it before it ends."""
-        if self.poller:
-            self.poller.close()
+        for poller in self.pollers:
+            poller.close()
 
     def route(self, request: Request, *aliases: str) -> _Route | None:
         """Returns the element of protect that matches a request, or None.
@@ -194,8 +199,8 @@ class _Middleware:
         Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
         request is protected if any of these readings matches. aliases are other paths of the same handler.
         """
-        if self.poller:  # The server may have forked this process.
-            self.poller.use()
+        for poller in self.pollers:  # The server may have forked this process.
+            poller.use()
         self._patterns.check(request)
         keys = _values(request.headers, "idempotency-key")
         may_pass = not self.key and (self.optional and not keys or self.is_inside(keys, self.scope))

@@ -8,17 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import json
 import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
+from uuid import UUID
 
 from ._callbacks import _call_here, _loop
 from ._durations import _seconds
 from ._errors import OncedError
 from ._labels import _label_text
 from ._lookups import _check_name
+from ._polling import _Polling
+from ._reloads import _Origin
 
 if TYPE_CHECKING:
     from ._client import Client
@@ -40,6 +44,8 @@ class Pays:
         lookup free an order after an unknown outcome, or "failed" override a stored success.
     name: an order is unique within this name, whatever the route, the scope, or the account.
     within: how long after the call of a named operation a resume may start its payment. The default is one hour.
+    lookup_name: makes the lookup also settle interrupted payments in the background, without a request. All instances of
+        the service share the name, and no other lookup of orders may have it. For once, also call Client.look_up_orders.
 
     It requires timeout, and a token with the role "gateway".
     """
@@ -49,6 +55,7 @@ class Pays:
     proof: bool = False
     name: str = "payment"
     within: float | str | None = None
+    lookup_name: str | None = None
 
     def __post_init__(self) -> None:
         if not callable(self.lookup):
@@ -56,6 +63,8 @@ class Pays:
         if not isinstance(self.proof, bool):
             raise ValueError(f"proof is {self.proof!r}; expected True or False")
         _check_name("the name in pays", self.name)
+        if self.lookup_name is not None:
+            _check_name("the lookup_name in pays", self.lookup_name)
         within = _seconds("within", self.within)
         if within is not None and (type(within) not in (int, float) or not 0.001 <= within < math.inf):
             raise ValueError(f"within is {self.within!r}; expected a positive number of seconds, or a duration such as '1h'")
@@ -66,6 +75,8 @@ def _check_pays(pays: Any, is_named: bool = False) -> None:
         raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
     if pays and pays.within is not None and not is_named:
         raise ValueError("within in pays limits the resumes of a named operation; remove it, or use Client.operation")
+    if pays and pays.lookup_name and is_named:
+        raise ValueError("a named operation looks its order up when it is resumed; remove lookup_name from pays")
 
 
 def _parts_of(order: Any) -> list[Any]:
@@ -100,9 +111,12 @@ class _Order:
 
     def field(self, **answer: Any) -> dict[str, Any]:
         """Returns the field "pays" of a reserve."""
-        within = {"within": f"{round(_seconds('within', self.pays.within) * 1000)}ms"} if self.pays.within else {}
-        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **within,
-                **({"answer": answer} if answer else {})}
+        field: dict[str, Any] = {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof}
+        if self.pays.within:
+            field["within"] = f"{round(_seconds('within', self.pays.within) * 1000)}ms"
+        if self.pays.lookup_name:
+            field["lookup"] = {"name": self.pays.lookup_name, "input": _encode_order(self.value)}
+        return {**field, "answer": answer} if answer else field
 
     def status(self, client: Client, limit: float) -> str:
         """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
@@ -125,3 +139,33 @@ class _Order:
         except (Exception, asyncio.CancelledError):
             client.log.exception("the lookup of an order failed, so its status is unknown")
             return "unknown"
+
+
+def _encode_order(order: Any) -> str:
+    """Returns the text from which _decode_order restores an order with its types. A lookup can miss 7 if it gets "7"."""
+    return json.dumps({"tuple": order} if isinstance(order, tuple) else order, default=lambda uuid: {"uuid": str(uuid)})
+
+
+def _decode_order(text: str) -> Any:
+    return json.loads(text, object_hook=lambda value: UUID(value["uuid"]) if "uuid" in value else tuple(value["tuple"]))
+
+
+class _OrderPoller(_Polling):
+    """Settles the interrupted payments that have the lookup_name and the name of pays. run is that of _Order."""
+
+    slots, max_pause = 8, 30
+
+    def __init__(self, client: Client, pays: Pays, run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
+        self.client, self.pays, self.function, self.run_lookup = client, pays, pays.lookup, run
+        self.kind, self.poll_fields = f"lookup of each {pays.name}", {"order": pays.name}
+        self.register(pays.lookup_name or "", "", _Origin(getattr(pays.lookup, "__globals__", {})))
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        _loop.set(self.loop)
+        try:
+            order = _Order(self.pays, _decode_order(asked["input"]), True, self.run_lookup)
+            status = order.status(self.client, _seconds("within", asked["within"]))
+            self.client._answer_about_order(asked, {"order_status": status, "proof": self.pays.proof})
+        except Exception as error:  # The cluster asks again.
+            if not (isinstance(error, OncedError) and error.code == "stale_token"):
+                self.client.log.error("the status of an order could not be stored: %s", error)

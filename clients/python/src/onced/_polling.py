@@ -97,6 +97,12 @@ class _Polling:
         if not self.client._in_memory:
             self.start_in_workers()
 
+    def use(self) -> None:
+        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
+        latest = self.latest()
+        latest.loop = _running_loop() or latest.loop
+        latest.start()
+
     def start_in_workers(self) -> None:
         _restart_after_forks()
         if not self.is_preloading():
@@ -186,12 +192,6 @@ class _Poller(_Polling, _Finder):
 
     def is_like(self, twin: Any) -> bool:
         return super().is_like(twin) and type(twin.encode) is type(self.encode)
-
-    def use(self) -> None:
-        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
-        latest = self.latest()
-        latest.loop = _running_loop() or latest.loop
-        latest.start()
 
 
 def _pollers_lock() -> Any:

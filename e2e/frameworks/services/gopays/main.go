@@ -23,6 +23,7 @@ const timeout = 10 * time.Second
 func main() {
 	var routes map[string]struct {
 		Pays, Proof, ByShop, Steps, OncePer bool
+		LookupName                          string
 		Mode                                client.Mode
 		Retention                           time.Duration // in seconds
 	}
@@ -40,7 +41,7 @@ func main() {
 			Timeout: timeout, Lease: lease, Retention: route.Retention * time.Second, Steps: route.Steps, Mode: route.Mode,
 		}
 		if route.Pays {
-			o.Pays = client.Pays{Lookup: lookup, Proof: route.Proof, Order: func(r *http.Request) ([]string, error) {
+			o.Pays = client.Pays{Lookup: lookup, Proof: route.Proof, LookupName: route.LookupName, Order: func(r *http.Request) ([]string, error) {
 				if route.ByShop {
 					return []string{r.PathValue("shop"), r.PathValue("order")}, nil
 				}

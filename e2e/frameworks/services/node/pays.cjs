@@ -26,10 +26,10 @@ async function pay(req, res) {
 }
 
 const app = express()
-for (const [name, { pays, proof, byShop, steps, oncePer, mode, retention }] of Object.entries(JSON.parse(ROUTES))) {
+for (const [name, { pays, proof, byShop, steps, oncePer, mode, retention, lookupName }] of Object.entries(JSON.parse(ROUTES))) {
   app.post(`/${name}/:shop/:order`, onced({
     client, account: req => req.get('X-Account'), scope: 'shop', timeout, lease: `${LEASE}s`, retention: `${retention}s`, steps, mode,
-    ...pays && { pays: { order: ({ params: { shop, order } }) => byShop ? [shop, order] : order, lookup, proof } },
+    ...pays && { pays: { order: ({ params: { shop, order } }) => byShop ? [shop, order] : order, lookup, proof, lookupName: lookupName || undefined } },
     ...oncePer && { labels: req => ({ order: req.params.order }), oncePer: { label: 'order', name: 'payment' } },
   }), pay)
 }

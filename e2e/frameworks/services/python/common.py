@@ -132,7 +132,7 @@ def run_gunicorn(application: Any) -> None:
     class Server(BaseApplication):
         def load_config(self) -> None:
             self.cfg.set("bind", f"127.0.0.1:{PORT}")
-            self.cfg.set("threads", 32)
+            self.cfg.set("threads", 256)
             self.cfg.set("control_socket_disable", True)  # All services would use the same path.
 
         def load(self) -> Any:

@@ -34,7 +34,8 @@ def routes() -> Iterator[dict[str, Any]]:
     """Yields the options of the middleware for each route."""
     for name, route in json.loads(os.environ["ROUTES"]).items():
         order = (lambda request: request.path.split("/")[2:]) if route["byShop"] else "order"
-        pays = onced.Pays(order=order, lookup=lookup, proof=route["proof"]) if route["pays"] else None
+        options = {"proof": route["proof"], "lookup_name": route["lookupName"] or None}
+        pays = onced.Pays(order=order, lookup=lookup, **options) if route["pays"] else None
         once_per = onced.Guard("order", name="payment") if route["oncePer"] else None
         yield {"protect": [onced.Route(f"POST /{name}/{{shop}}/{{order}}", pays=pays, once_per=once_per)], **OPTIONS,
                "scope": "shop", "timeout": TIMEOUT, **{option: route[option] for option in ("steps", "mode", "retention")}}
