@@ -34,7 +34,7 @@ func (m Meta) OrderLookupDue(r *Row) bool {
 	// An earlier lookup could prove nothing, or cancel a payment that is still running.
 	due := max(r.mayRunUntil(), m.InGap(r).GapQuietAt)
 	if l := r.Extra.OrderLookup; l != nil {
-		if r.awaitsLookupByKey(max(due+adviceTime, l.AskedAt)) {
+		if r.awaitsLookupByKey(max(due+adviceTime, l.AskedAt+1)) {
 			return false
 		}
 		due = max(due, l.AskedAt+growingPause(l.Count))

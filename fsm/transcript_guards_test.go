@@ -28,7 +28,7 @@ func (a arguments) addGuards(r *onced.ReserveRequest) {
 	r.Subject, r.ObserveGuards = s, a.has("observe")
 }
 
-// addPayment reads the arguments pays=ORDER, pays_name=NAME, proof, probes, gateway, and says=STATUS with the token of its question. The
+// addPayment reads the arguments pays=ORDER, pays_name=NAME, proof, probes, polled, gateway, and says=STATUS with the token of its question. The
 // timeout is 10 seconds.
 func (a arguments) addPayment(r *onced.ReserveRequest) {
 	if !a.has("pays") {
@@ -39,6 +39,9 @@ func (a arguments) addPayment(r *onced.ReserveRequest) {
 		Name: a.values["pays_name"], Answer: onced.OrderAnswer{Token: onced.Token(a.number("token")), Status: onced.OrderStatus(a.values["says"])},
 	}
 	r.Request = cmp.Or(a.values["request"], r.Request)
+	if a.has("polled") {
+		r.Pays.Lookup = &onced.OrderLookup{Name: "orders", Input: a.values["pays"]}
+	}
 	if a.has("gateway") {
 		r.Service, r.ProbeAfter = "s", 2*time.Second
 	}

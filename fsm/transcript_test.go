@@ -197,9 +197,14 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		a.addPayment(&r)
 		return fsm.ReserveCommand(r.WithDefaults())
 	case "ask":
-		return fsm.AskCommand(id, token, a.values["owner"])
+		c := fsm.AskCommand(id, token, a.values["owner"])
+		c.GetAsk().Order = a.has("order")
+		return c
 	case "answer":
-		return fsm.AnswerCommand(onced.AnswerRequest{ID: id, Token: token, Response: response, NotExecuted: a.has("not_found")})
+		return fsm.AnswerCommand(onced.AnswerRequest{
+			ID: id, Token: token, Response: response, NotExecuted: a.has("not_found"),
+			OrderStatus: onced.OrderStatus(a.values["says"]), Proof: a.has("proof"),
+		})
 	case "complete":
 		return fsm.CompleteCommand(onced.CompleteRequest{ID: id, Token: token, Response: response, Retention: a.duration("retention"), Reason: strings.ReplaceAll(reason, "_", " "), Stop: a.has("stop"), ByLookup: a.has("by_lookup")})
 	case "release":

@@ -34,6 +34,7 @@ type till struct {
 	listener *memnet.Listener
 	g        *Gateway
 	log      *logBuffer
+	looksUp  bool // in the background
 
 	mu          sync.Mutex
 	runs        int
@@ -76,7 +77,7 @@ func runTill(t *testing.T, c Config, test func(*till)) {
 	})
 }
 
-// restart replaces the gateway, which forgets all requests. It has no lookups in the background.
+// restart replaces the gateway, which forgets all requests.
 func (s *till) restart() {
 	s.stop()
 	observe := func(e Event) { s.locked(func() { s.outcomes = append(s.outcomes, e.Outcome) }) }
@@ -84,7 +85,9 @@ func (s *till) restart() {
 	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.Dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)), Observe: observe}); err != nil {
 		s.t.Fatal(err)
 	}
-	s.g.resolver.Suspend()
+	if !s.looksUp {
+		s.g.resolver.Suspend()
+	}
 }
 
 func (s *till) stop() {

@@ -104,19 +104,19 @@ func (s site) wantSettled(t *testing.T, orders []string) {
 
 // wantOneChargeEach lets each customer click again.
 func (s site) wantOneChargeEach(t *testing.T, orders []string) {
-	for _, order := range orders {
-		want := "201"
+	harness.RunLoad(t.Context(), harness.LoadOptions{Callers: 16, Count: len(orders)}, func(ctx context.Context, _, i int) error {
+		order, want := orders[i], "201"
 		if s.bank.update(order, func(l *ledger) { l.loseNext = false }).status == "paid" {
 			want = alreadyDone
 		}
-		eventually(t, func() error {
-			if got := s.send(t.Context(), order, order+"-again", click{}).summary(); got != want {
-				return fmt.Errorf("another click for %s got %s, want %s", order, got, want)
-			}
-			return nil
-		})
-		if charges := s.bank.read(order).charges; len(charges) != 1 {
-			t.Errorf("the order %s has the charges %q, want one", order, charges)
+		got := s.send(ctx, order, order+"-again", click{})
+		for end := time.Now().Add(timeout); got.fields.Retry == "same_key" && time.Now().Before(end); {
+			harness.Sleep(ctx, time.Second)
+			got = s.send(ctx, order, order+"-again", click{})
 		}
-	}
+		if charges := s.bank.read(order).charges; got.summary() != want || len(charges) != 1 {
+			t.Errorf("another click for %s got %s, and left the charges %q; want %s, and one charge", order, got, charges, want)
+		}
+		return nil
+	})
 }
