@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -104,6 +105,10 @@ func (x reader) freed(id onced.ID, row *Row, by string) *Row {
 	}}
 	if by != onced.ByHolder {
 		free.Extra.ClearedAt = x.now
+	}
+	if x.Meta().FeatureLevel() >= admin.ServiceLevel { // The search for its order must still find the attempts.
+		free.CompletedAt, free.Route = x.now, row.Route
+		free.Extra.Subject, free.Extra.ErasedAt = old.Subject, old.ErasedAt
 	}
 	if wasUnknown {
 		free.addAttempt(x.settled(row, onced.AttemptNotExecuted, by))

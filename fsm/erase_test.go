@@ -129,7 +129,7 @@ func TestErasedStaysErased(t *testing.T) {
 			if r := c.GetReserve(); r.GetStep() != nil && result.Outcome == fsm.OutcomeReserved && op.IsErased() && !result.Row.IsErased() {
 				t.Fatalf("%v started a step of an erased operation, which would keep its result", c)
 			}
-			if guard := fsm.GuardID("t", &onced.Subject{Labels: map[string]string{"card": card}}, onced.Guard{Label: "card", Name: "pay"}); op.Labeled() != nil {
+			if guard := fsm.GuardID("t", &onced.Subject{Labels: map[string]string{"card": card}}, onced.Guard{Label: "card", Name: "pay"}); op.Labeled() != nil && op.Phase != fsm.PhaseFree {
 				if row, _ := table.Row(guard); row == nil || !slices.Equal(op.GuardIDs(testID("k")), []onced.ID{guard}) {
 					t.Fatalf("after %v, the record has the guards %q, want %q", c, op.GuardIDs(testID("k")), guard)
 				}

@@ -10,8 +10,17 @@ import (
 // subject returns the labels and guards of a row, or nil. r can be nil.
 func (r *Row) subject() *onced.Subject { return r.extra().Subject }
 
-// Labeled returns the subject by whose labels the row can be found, or nil. r can be nil.
+// Labeled returns the subject by whose labels the row can be found, or nil. r can be nil. Of the rows with PhaseFree, only
+// those of released keys are indexed, which have a CompletedAt.
 func (r *Row) Labeled() *onced.Subject {
+	if r != nil && r.CompletedAt != 0 {
+		return r.subject()
+	}
+	return r.recordSubject()
+}
+
+// recordSubject is like subject, but returns nil for a row with PhaseFree.
+func (r *Row) recordSubject() *onced.Subject {
 	if r == nil || r.Phase == PhaseFree {
 		return nil
 	}

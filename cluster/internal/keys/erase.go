@@ -181,9 +181,10 @@ func (e *erasure) record(id onced.ID, row *fsm.Row) error {
 	}
 	ids, bytes := []onced.ID{id}, 0
 	if row != nil {
-		state := row.StateAt(e.k.table.Meta().Clock)
+		now := e.k.table.Meta().Clock
+		isListed := row.StateAt(now) != onced.StateAbsent || len(row.AttemptsAt(now)) > 0
 		isStep := id.Scope == onced.StepScope && e.Everything // It is erased with its operation, but may have lost that.
-		if state != onced.StateAbsent && !isStep {
+		if isListed && !isStep {
 			if e.count(id.Tenant, row.IsErased(), &e.result.Records); row.IsOpen() {
 				e.result.Open++
 			}
