@@ -199,14 +199,15 @@ func TestStream(t *testing.T) {
 	}
 }
 
-func TestStopTextsAreThoseOfTheCommands(t *testing.T) {
-	script, err := os.ReadFile("static/named.js")
-	if err != nil {
-		t.Fatal(err)
+func TestCopiedTextsAreThoseOfTheNode(t *testing.T) {
+	texts := map[string]string{admin.NoRecord: "search.js"}
+	for s := range admin.Remedies {
+		texts[fmt.Sprintf("%s: '%s',", s, s.Explanation())] = "named.js"
 	}
-	for s, remedy := range admin.Remedies {
-		if line := fmt.Sprintf("%s: ['%s', '%s'],", s, s.Explanation(), remedy); !strings.Contains(string(script), line) {
-			t.Errorf("named.js lacks the line %s", line)
+	for text, file := range texts {
+		script, err := os.ReadFile("static/" + file)
+		if err != nil || !strings.Contains(string(script), text) {
+			t.Errorf("%s lacks the text %s: %v", file, text, err)
 		}
 	}
 }

@@ -16,7 +16,7 @@ func TestErasedKey(t *testing.T) {
 	b.lookUp("A-1042")
 	b.waitTexts("td[data-label=Labels]", "order (erased)")
 	b.click("tbody th a", "paid")
-	b.waitText(".answer", "receives 409 response_not_kept")
+	b.waitText(".answer", "receives response_not_kept")
 	b.waitText(".answer", "new keys for order (erased)")
 	b.waitText(".timeline", "privacy request 2031")
 	b.waitText(".response", "The headers and the body were erased.")

@@ -169,7 +169,7 @@ func settleSteps(c *cluster, b *browser) {
 	b.waitFor("!document.querySelector('main').innerText.includes('may not have happened')")
 
 	b.click("tbody a", "order-1043")
-	b.waitText(".answer", "A retry now receives 409 outcome_unknown until the step charge is settled.")
+	b.waitText(".answer", "A retry now receives outcome_unknown until the step charge is settled.")
 	b.waitTexts(".answer button", "Settle the step charge…", "Copy link")
 	b.waitTexts(".timeline strong", "A request reserved the key", "Attempt 1 was interrupted")
 	b.screenshot("unfinished")
@@ -230,7 +230,7 @@ func readRepeatedStep(c *cluster, b *browser) {
 	b.waitTexts(".steps > li > span", "done", "done, possibly more than once")
 	b.click(".steps a", "receipt")
 	b.waitTexts("h1", "The step finished in attempt 2")
-	b.waitText(".answer", "The step may also have run in attempt 1.")
+	b.waitText(".answer", "The step may have run in attempt 1.")
 }
 
 // readFreedKey reads a key that the gateway's lookup has freed, before and after its operation runs again.

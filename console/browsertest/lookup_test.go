@@ -19,7 +19,7 @@ func TestLookUpKey(t *testing.T) {
 	b.signIn(c.URLs()[0], c.operator) // alice belongs to another tenant
 
 	b.lookUp("order-1043")
-	b.waitText(".answer", "A retry now receives 409 outcome_unknown")
+	b.waitText(".answer", "A retry now receives outcome_unknown")
 
 	log, err := os.ReadFile(n.Log)
 	c.must(err)
@@ -33,7 +33,7 @@ func TestLookUpKey(t *testing.T) {
 	b.waitText(".answer", "A retry now receives the same response.")
 	b.waitText("pre", `"id": "ch_7001"`)
 	b.waitTexts(".timeline strong", "Attempt 1 started", "The outcome of attempt 1 became unknown", "Response 201 was stored", "Marked as completed by alice",
-		"A retry received the stored response", "The record expires")
+		"A retry found the key completed", "The record expires")
 	b.screenshot("key")
 
 	tab := b.newTab()

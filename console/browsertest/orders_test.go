@@ -35,11 +35,11 @@ func TestLifeOfOrder(t *testing.T) {
 	b.signIn(c.URLs()[0], c.operator)
 	b.lookUp("A-1042")
 	b.waitTexts("td[data-label=Result]", "payment failed (200)", "unknown\nblocks new keys")
-	b.waitText(".block", "second-card blocks new keys for order shop/A-1042. The block ends at the next attempt after ")
+	b.waitText(".block", "second-card: It blocks new keys for order shop/A-1042. The block ends when a lookup of the order after ")
 	b.checkPage("payments")
 	b.screenshot("payments")
 	b.click("tbody a", "first-card")
-	b.waitTexts(".standing", "The payment has failed or was undone, so it does not block its order.")
+	b.waitTexts(".standing", "The payment has failed or was undone, so pays ignores this key.")
 
 	if _, err := c.Reserve(t.Context(), c.answered(paying("acme", "new", "shop", "A-1042"), onced.OrderPaid)); onced.CodeOf(err) != onced.CodeGuardDone {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestLifeOfOrder(t *testing.T) {
 	b.checkPage("unconfirmed")
 	b.screenshot("unconfirmed")
 	b.click(".unconfirmed a", "shop/A-1042")
-	b.waitText(".answer", "Check the order in your service")
+	b.waitText(".answer", "check the order in your service")
 	b.lookUp("shop/A-1042")
 	b.waitTexts("td[data-label=Result]", "payment failed (200)", "order paid\nblocks new keys")
 	b.click("tbody a", "second-card")
@@ -83,4 +83,38 @@ func TestUnconfirmedOrderIsPrivate(t *testing.T) {
 	_, err := c.Erase(t.Context(), onced.EraseRequest{Tenant: "acme", Key: "card", Reason: "privacy request 2031"})
 	c.must(err)
 	b.waitFor("!document.body.textContent.includes('A-1042')")
+}
+
+// TestStoryOfOrder finds a released attempt, a decline, and the payment by the order and by the customer.
+func TestStoryOfOrder(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	click := func(key string) onced.ReserveRequest {
+		return c.answered(paying("ann", key, "A-1042"), onced.OrderUnpaid)
+	}
+	c.finish(click("click-1"), 0)
+	c.resolve("ann", "click-1", nil, "no charge at the bank")
+	c.finish(click("click-2"), http.StatusPaymentRequired)
+	c.finish(click("click-3"), http.StatusCreated)
+	if _, err := c.Reserve(t.Context(), click("click-4")); onced.CodeOf(err) != onced.CodeGuardDone {
+		t.Fatal(err)
+	}
+	b.signIn(c.URLs()[0], c.operator)
+	for _, search := range [][2]string{{"ann", "3 operations of the account ann"}, {"A-1042", "3 operations for A-1042"}} {
+		b.lookUp(search[0])
+		b.waitTexts("h1", search[1])
+		b.waitTexts("td[data-label=Result]", "released\nThe operation may have run in attempt 1, but an operator decided that it had not.",
+			"declined (402)", "succeeded (201)\nblocks new keys")
+	}
+	b.checkPage("story of an order")
+	b.screenshot("story-order")
+	b.click("tbody a", "click-1")
+	b.waitTexts("h1", "Released by alice")
+	b.waitText(".retry", "A retry now receives guard_already_done, because another key has paid the order.")
+	b.checkPage("released key")
+	b.screenshot("story-released-key")
+
+	b.lookUp("click-")
+	b.waitTexts(".matches .result", "declined", "succeeded")
+	b.lookUp("click-4")
+	b.waitText(".answer", "Refused requests leave no record.")
 }

@@ -31,7 +31,7 @@ func TestRememberedKey(t *testing.T) {
 
 	b.waitFor(`location.hash = '#key?tenant=acme&scope=&key=friday'`)
 	b.waitText(".timeline", "Only the day is remembered.")
-	b.waitText(".answer", "receives 409 key_expired")
+	b.waitText(".answer", "receives key_expired")
 	b.screenshot("remembered-key")
 
 	c.must(operator.Forget(t.Context(), onced.ForgetRequest{ID: id}))

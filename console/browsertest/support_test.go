@@ -1,6 +1,7 @@
 package browsertest
 
 import (
+	"net/http"
 	"os"
 	"os/exec"
 	"regexp"
@@ -8,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/onced/onced/internal/stored"
 )
 
 // token runs onced token as an administrator, and returns its output.
@@ -61,4 +64,16 @@ func TestSupport(t *testing.T) {
 
 	b.run(chromedp.SetValue(tokenField, c.token("create", "--name", "prometheus", "--role", "metrics")), chromedp.SendKeys(tokenField, "\r"))
 	b.waitText("h1", "This token cannot use the console")
+}
+
+// TestSupportForOneAccount creates a token for an account whose tenant has another name, as that of a JWT has.
+func TestSupportForOneAccount(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	c.finish(payment(stored.TokenTenant("https://login.example.com", "sub", "ann"), "pay-ann", payRoute, "A-1"), http.StatusCreated)
+	c.finish(payment(stored.TokenTenant("https://login.example.com", "sub", "anna"), "pay-anna", payRoute, "A-1"), http.StatusCreated)
+	b.signIn(c.URLs()[0], c.token("create", "--name", "bob", "--role", "support", "--tenant", "ann"))
+	b.lookUp("A-1")
+	b.waitTexts("tbody th a", "pay-ann")
+	b.click("tbody th a", "pay-ann")
+	b.waitTexts("h1", "The operation ran once and returned 201")
 }

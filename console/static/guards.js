@@ -1,6 +1,6 @@
 // Describes the labels and guards of a record, and what they mean for other keys.
 
-import {element, time} from './dom.js';
+import {element} from './dom.js';
 
 /**
  * @typedef {{label: string, name: string, across_accounts?: boolean}} Guard
@@ -8,7 +8,8 @@ import {element, time} from './dom.js';
  *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean, pays?: {label: string, name: string, proof?: boolean},
  *   step?: object, completed_at?: string, expires_at?: string, tombstone_until?: string, may_run_until?: string,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
- *   route?: string, request?: string, created_at?: string, response?: {status: number}}} Operation
+ *   route?: string, request?: string, created_at?: string, result?: string, response_status?: number,
+ *   earlier_attempts?: import('./story.js').Sentence[]}} Operation
  */
 
 /**
@@ -46,64 +47,6 @@ export function guardsOf({pays, order_status, once_per, one_at_a_time}) {
  * @param {Operation} record
  */
 export function followsOrder({pays, imported, erased_at, steps}) { return Boolean(pays) && !imported && !erased_at && !steps; }
-
-/**
- * rememberedUntil returns the last day on which a completed record is remembered, if its periods allow that (spec §3.21).
- * @param {Operation} record
- */
-function rememberedUntil({completed_at = '', expires_at = '', tombstone_until}) {
-  const day = 86_400_000, month = 30 * day;
-  const completed = Date.parse(completed_at), retention = Date.parse(expires_at) - completed;
-  const isRemembered = !tombstone_until && retention >= day && retention < month;
-  return isRemembered && new Date(completed + month).toISOString().slice(0, 10);
-}
-
-/**
- * blockEnd returns when a record that blocks new keys stops doing so.
- * @param {Operation} record
- */
-export function blockEnd(record) {
-  const {pays} = record;
-  const until = !pays && rememberedUntil(record);
-  if (until) return `after ${until}, unless the cluster has no room to remember it that long`;
-  if (hasEnded(record)) {
-    return ['at ', time(record.tombstone_until ?? record.expires_at),
-      pays?.proof && !record.once_per && ', or when the lookup says failed', pays && '. After that, the lookup alone decides'];
-  }
-  if (record.state !== 'unknown') return 'no sooner than this attempt';
-  if (record.unfinished && record.operation) return `no sooner than the operation, which ${record.operation.stopped ? 'waits for a person' : 'is being resumed'}`;
-  if (record.imported || record.erased_at) return 'when an operator settles this key';
-  if (record.unfinished) return 'when a retry with this key finishes the operation, or an operator settles it';
-  if (!followsOrder(record)) return 'when this key is settled';
-  if (pays?.proof) return ['at the next attempt after ', time(record.may_run_until), ', whose lookup decides'];
-  return 'when the lookup of another attempt says paid, or an operator settles this key';
-}
-
-/** @type {Record<string, string>} */
-const obstacles = {
-  guard_in_progress: 'was still running', guard_outcome_unknown: 'had an unknown outcome', guard_already_done: 'had already completed',
-};
-
-/**
- * standing returns sentences that say how the guards treat a record.
- * @param {Operation} record
- */
-export function standing(record) {
-  const {pays, order_status, blocks, declined, allowed, would_refuse} = record, guard = guardsOf(record)[0] ?? pays;
-  /** @type {(title: string, ...rest: unknown[]) => unknown[]} */
-  const sentence = (title, ...rest) => [element('strong', {}, title), ' ', rest];
-  if (!guard) return declined ? [sentence('It counts as declined,', record.step ? 'so it had no effect.' : 'so a retry after its retention runs again.')] : [];
-  const keys = ['new keys for ', guardedThing(record, guard)];
-  const until = hasEnded(record) || record.operation ? '' : record.state === 'unknown' ? ' while its outcome is unknown' : ' while it is running';
-  return [
-    blocks && sentence('It blocks', keys, until, '. The block ends ', blockEnd(record), '.'),
-    order_status === 'failed' && sentence('The payment has failed or was undone,', blocks ? 'but once_per still counts it.' : 'so it does not block its order.'),
-    declined && sentence('It was declined,', 'so it does not block ', keys, '.'),
-    allowed && sentence('An operator allowed another,', 'so it no longer blocks ', keys, '.'),
-    would_refuse && sentence('A guard would have refused it,',
-      pays ? 'because of the lookup or another key' : `because another key ${obstacles[would_refuse] ?? 'blocked it'}`, '. It ran anyway.'),
-  ].filter(Boolean);
-}
 
 /**
  * subjectCard returns the card with the labels and guards of a record, or false if it has none.

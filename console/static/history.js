@@ -1,7 +1,7 @@
 // Loads the history of a key, and describes its attempts: which of them may have run, and what settled each one.
 
 import {get, keyPath} from './api.js';
-import {decisionTitle, freesKey, isStep} from './records.js';
+import {decisionTitle} from './records.js';
 import {mayChooseTenant} from './session.js';
 
 /**
@@ -13,8 +13,9 @@ import {mayChooseTenant} from './session.js';
  * @typedef {{name: string, resume_at?: string, stopped?: string}} Progress
  * @typedef {ID & {state: string, attempt?: number, on_lapse?: string, imported?: boolean, lookup?: object, steps?: string[],
  *   unfinished?: boolean, operation?: Progress, unknown_reason?: string, lease_expires_at?: string, order_status?: string}} KeyRecord
- * @typedef {{name: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
- * @typedef {{attempts: Attempt[], steps: Step[], step?: object, remembered?: string[], decisions?: Decision[]}} History Only operators get the decisions.
+ * @typedef {{name: string, state: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
+ * @typedef {{attempts: Attempt[], steps: Step[], step?: object, remembered?: string[], decisions?: Decision[],
+ *   story?: import('./story.js').Story}} History Only operators get the decisions.
  * @typedef {{kind: string, at?: string, title: string, detail?: string}} Event
  */
 
@@ -69,7 +70,7 @@ export function settlement({outcome, settled_by, settled_at: at}, name, decision
  * attemptName returns the name of an attempt within a sentence.
  * @param {Attempt} attempt
  */
-export function attemptName({number}) { return number === 0 ? 'an attempt from before a gap' : `attempt ${number}`; }
+function attemptName({number}) { return number === 0 ? 'an attempt from before a gap' : `attempt ${number}`; }
 
 /**
  * attemptEvents returns the events of all attempts, oldest first. It leaves out what the record and the decisions show.
@@ -89,34 +90,4 @@ export function attemptEvents(record, {attempts, steps, decisions}) {
       !shown && settlement(attempt, attemptName(attempt)),
     ].filter(event => typeof event === 'object');
   });
-}
-
-const denials = {
-  lookup: 'a lookup found no sign of that', operator: 'an operator decided that it had not', holder: 'the gateway or client later reported that it had not',
-};
-
-/**
- * doubts returns a sentence for each reason why the operation of a key may have run before its current attempt, or
- * before the key became free. The attempts of an operation with steps do not count, because they repeat no step.
- * @param {KeyRecord} record
- * @param {History} history
- * @returns {string[]}
- */
-export function doubts(record, {attempts, steps, decisions = []}) {
-  const earlier = record.state === 'absent' ? attempts : attempts.slice(0, -1);
-  const open = steps.length > 0 ? [] : earlier.filter(({outcome}) => outcome !== 'not_executed');
-  /** @param {Attempt[]} some */
-  const names = some => some.length === 1 ? attemptName(some[0]) : `attempts ${new Intl.ListFormat('en-US').format(some.map(({number}) => `${number}`))}`;
-  const subject = isStep(record) ? 'step' : 'operation';
-  // Older releases kept no attempts, and deleting a record deletes them.
-  const unlisted = attempts.length === 0 && (record.attempt ?? 0) > 1 && steps.length === 0 ||
-    record.state !== 'absent' && decisions.some(({action, at}) => freesKey(action) && !attempts.some(({settled_at}) => settled_at === at));
-  return [
-    open.length > 0 && `The ${subject} may also have run in ${names(open)}.`,
-    ...Object.entries(denials).map(([by, denial]) => {
-      const freed = earlier.filter(({outcome, settled_by}) => outcome === 'not_executed' && settled_by === by);
-      return freed.length > 0 && `The ${subject} may have run in ${names(freed)}, but ${denial}.`;
-    }),
-    unlisted && 'An earlier attempt may also have run.',
-  ].filter(sentence => sentence !== false);
 }

@@ -3,23 +3,21 @@
 import {element, number, time} from './dom.js';
 import {get, keyPath} from './api.js';
 import {allow} from './allow.js';
-import {guardsOf, hasEnded, standing, subjectCard} from './guards.js';
-import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
+import {guardsOf, hasEnded, subjectCard} from './guards.js';
+import {attemptEvents, loadHistory} from './history.js';
 import {live} from './live.js';
-import {explainNamed} from './named.js';
-import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
-import {unconfirmedAdvice} from './reports.js';
+import {decisionTitle, isStep, keyLink, mayRepeat} from './records.js';
 import {responseView} from './response.js';
 import {resume} from './resume.js';
-import {gatewayName, hasLookup} from './routes.js';
+import {gatewayName} from './routes.js';
 import {inService, ownerOf} from './services.js';
 import {maySettle} from './session.js';
 import {searchPage} from './search.js';
 import {settle} from './settle.js';
-import {blockingSteps, explainUnfinished, stepDoubts, stepsView} from './steps.js';
+import {blockingSteps, stepsView} from './steps.js';
+import {sentenceView} from './story.js';
 
 const refreshInterval = 3000; // milliseconds
-const attemptsLevel = 6; // the feature level from which a cluster keeps earlier attempts
 const orderPaid = 'The lookup said that the order is paid';
 
 // keyPage returns the page of a key. If the parameters do not identify it completely, it searches for the key.
@@ -38,8 +36,7 @@ export async function keyPage({tenant, scope, key, digest, service, guessed}, si
     ]);
     record.step ??= history.step;
     if (record.order_status === 'paid') delete record.response; // It is only a placeholder.
-    const latest = JSON.stringify([record, history, mayRepeat(record), history.steps.map(step => mayRepeat(step.record)),
-      keepsAttempts(), ownerOf(record), gatewayName(record), hasLookup(record)]);
+    const latest = JSON.stringify([record, history, ownerOf(record), gatewayName(record)]);
     updated = new Date().toISOString();
     warning.replaceChildren();
     if (latest === shown) return;
@@ -62,15 +59,17 @@ export async function keyPage({tenant, scope, key, digest, service, guessed}, si
 
 // sections returns the content of the page. refresh updates the page after the key is settled.
 function sections(record, history, refresh) {
-  const {headline, details, retry} = explain(record, history);
-  const failed = record.response?.status >= 400 || record.order_status === 'failed', {step, tenant} = record;
+  const {result, headline, details = [], retry, block, standing = []} = history.story;
+  const failed = ['declined', 'payment failed', 'may have succeeded'].includes(result), {step, tenant} = record;
   return [
     element('section', {class: `answer ${failed ? 'failed' : record.unfinished ? 'unfinished' : record.state}`},
       element('p', {class: 'eyebrow'},
         step ? ['Step ', element('code', {}, step.name), ' of ', element('a', {href: keyLink({...step, tenant})}, step.key)] : element('code', {}, record.key),
         ` · ${tenant}${inService(ownerOf(record))}`),
-      element('h1', {}, headline), details.map(detail => element('p', {}, detail)), element('p', {}, element('strong', {}, 'A retry now '), retry),
-      standing(record).map(sentence => element('p', {class: 'standing'}, sentence)),
+      element('h1', {}, sentenceView(headline)),
+      details.map(detail => element('p', {}, sentenceView(detail))),
+      element('p', {class: 'retry'}, sentenceView(retry)),
+      [block, ...standing].map(sentence => sentence && element('p', {class: 'standing'}, sentenceView(sentence))),
       element('div', {class: 'actions'}, maySettle() && settleButtons(record, history, refresh), element('button', {click: copyLink}, 'Copy link'))),
     element('div', {class: 'columns'},
       element('div', {},
@@ -104,98 +103,8 @@ async function copyLink({currentTarget: button}) {
   }
 }
 
-// keepsAttempts reports whether the cluster is known to remember the attempts that a lookup has settled.
-function keepsAttempts() { return live.cluster?.feature_level >= attemptsLevel; }
-
 // attemptNumber returns the number of the last attempt. Unlike that in the record, it continues after a release.
 function attemptNumber(record, {attempts}) { return attempts.at(-1)?.number ?? record.attempt; }
-
-// explain returns what the state of a record means, and what a retry receives.
-function explain(record, history) {
-  const {headline, details, retry} = !record.unfinished ? explainState(record, history) :
-    record.operation ? explainNamed(record.operation, record.unknown_reason) : explainUnfinished(history.steps);
-  const erased = record.erased_at && ['Its content was erased at ', time(record.erased_at), '.'];
-  return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), erased, ...details].filter(Boolean), retry};
-}
-
-function explainState(record, history) {
-  const {state, response, lease_expires_at, expires_at, may_run_until, unknown_reason} = record;
-  const step = isStep(record), it = step ? 'step' : 'operation', unlessDone = step ? ', unless its operation is completed' : '';
-  switch (state) {
-    case 'completed': {
-      if (record.order_status === 'paid') {
-        return {
-          headline: orderPaid, details: ['This request or another one has paid it. No response is stored.', !record.declined && unconfirmedAdvice],
-          retry: 'receives 409 guard_already_done. The operation does not run again.',
-        };
-      }
-      const omitted = response?.body_omitted && !response.reference, {title, detail} = completion(record, history);
-      return {
-        headline: title,
-        details: [
-          detail && `Reason: ${detail}`, record.steps && history.attempts.length > 1 && 'It was interrupted, and then resumed.',
-          expires_at ? ['The record is kept until ', time(expires_at), '.'] : 'The record is kept as long as its operation.',
-        ],
-        retry: record.erased_at ? `receives 409 response_not_kept. The ${it} does not run again.` : omitted ? `receives 409 response_not_kept, because the body of the response was not stored. The ${it} does not run again.` :
-          `receives the same ${step ? 'result' : 'response'}. The ${it} does not run again.`,
-      };
-    }
-    case 'in_progress':
-      if (mayRepeat(record)) return {headline: 'The last attempt did not finish', details: [`The ${it} is marked as safe to repeat.`], retry: `runs the ${it} again${unlessDone}.`};
-      return {
-        headline: `The ${it} is running`, details: [['The lease expires at ', time(lease_expires_at), ' unless it is renewed.']],
-        retry: record.operation && !record.erased_at ? 'waits for the result, or receives 409 operation_pending.' :
-          'receives 409 request_in_progress. The client can try again later with the same key.',
-      };
-    case 'unknown': {
-      const lookup = hasLookup(record);
-      let unless = '';
-      if (lookup) unless = ', unless a lookup finds out what happened';
-      else if (lookup === undefined && record.service && !record.erased_at) unless = ', unless the gateway finds out what happened';
-      return {
-        headline: `The ${it} may or may not have happened`,
-        details: [
-          `Reason: ${unknown_reason}`,
-          Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.'],
-          lookup !== undefined && `${step ? 'The step' : 'Its route'} has ${lookup ? 'a lookup' : 'no lookup, so the key waits for an operator'}.`,
-        ],
-        retry: `receives 409 outcome_unknown${unless}. ${step ? 'The operation does not continue until this step' : 'The operation does not run again until its outcome'} is settled.`,
-      };
-    }
-    case 'expired':
-      return {
-        headline: record.order_status === 'paid' ? orderPaid : `The ${it} ran, but its response is no longer stored`,
-        details: [record.order_status !== 'paid' && ['The response was stored until ', time(expires_at), '.']],
-        retry: `receives 409 key_expired. The ${it} does not run again.`,
-      };
-  }
-  if (history.remembered) {
-    return {
-      headline: `A request with this key was completed on ${history.remembered.join(', ')}`,
-      details: ['Its record has ended, and the cluster remembers only a hash of it. A different request can use the key.'],
-      retry: 'receives 409 key_expired. The operation does not run again.',
-    };
-  }
-  const [decision] = history.decisions ?? [], attempt = history.attempts.at(-1), retry = `runs the ${it}${unlessDone}.`;
-  if (decision && freesKey(decision.action) && !(attempt?.settled_at > decision.at)) {
-    return {headline: decisionTitle(decision), details: [`Reason: ${decision.reason || 'none given'}`], retry};
-  }
-  if (attempt) return {headline: attempt.settled_by === 'lookup' ? `A lookup freed the ${step ? 'step' : 'key'}` : `The ${step ? 'step' : 'key'} was released`, details: [], retry};
-  return {headline: 'There is no record of this key', details: ['No request has used this key, or its record was released, was deleted, or has expired.'], retry};
-}
-
-// completion returns how a record was completed. It says "once" only if the history rules out another execution.
-function completion(record, history) {
-  const {attempts, decisions} = history, last = attempts.at(-1), number = attemptNumber(record, history);
-  const it = isStep(record) ? 'step' : 'operation', result = isStep(record) ? 'finished' : `returned ${record.response.status}`;
-  const decision = decisions?.find(({action, at}) => action === 'completed' && at === record.completed_at);
-  if (decision) return {title: decisionTitle(decision), detail: decision.reason};
-  if (last && last.settled_by !== 'holder') return settlement(last, `the ${it}`) ?? {title: `The ${it} ${result}`};
-  if (number > 1) return {title: `The ${it} ${result} in attempt ${number}`};
-  if (!decisions) return {title: isStep(record) ? 'The step is done' : `Completed with the response ${record.response.status}`};
-  const once = keepsAttempts() && !record.imported && doubts(record, history).length === 0 && stepDoubts(history.steps).length === 0;
-  return {title: `The ${it} ran${once ? ' once' : ''} and ${result}`};
-}
 
 // timeline returns the events in the record, the decisions of operators, and the last replay.
 function timeline(record, history) {
@@ -212,11 +121,10 @@ function timeline(record, history) {
   }
   if (running) add('next', lease_expires_at, 'The lease expires', `Attempt ${attempt}`);
   const stored = isStep(record) ? 'The result' : response ? `Response ${response.status}` : 'The response';
-  add('good', record.completed_at, record.order_status === 'paid' ? orderPaid : `${stored} was stored`, attempt > 1 && `Attempt ${attempt}`);
+  add(record.declined ? '' : 'good', record.completed_at, record.order_status === 'paid' ? orderPaid : `${stored} was stored`, attempt > 1 && `Attempt ${attempt}`);
   for (const decision of decisions) add('person', decision.at, decisionTitle(decision), decision.reason);
   if (!decisions.some(({at}) => at === record.erased_at)) add('person', record.erased_at, 'The content was erased');
-  const replayed = replays.last_at > record.erased_at ? 'A retry was told that the operation is done' : `A retry received the stored ${isStep(record) ? 'result' : 'response'}`;
-  add('good', replays.last_at, replayed, replays.count > 1 && `The last of ${number(replays.count)} replays`);
+  add('', replays.last_at, 'A retry found the key completed', replays.count > 1 && `The last of ${number(replays.count)} retries`);
   if (state === 'completed') add('next', expires_at, 'The record expires');
   if (events.length === 0) return element('li', {}, history.remembered ? 'Only the day is remembered.' : 'Nothing is recorded about this key.');
   return events.sort((a, b) => Date.parse(a.at) - Date.parse(b.at)).map(({kind, at, title, detail}) =>

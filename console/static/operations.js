@@ -2,10 +2,11 @@
 
 import {element, number, plural, time} from './dom.js';
 import {get, keyPath} from './api.js';
-import {blockEnd, guardedThing, guardsOf, labelLinks} from './guards.js';
-import {isInternal, isStep, keyLink, requestLine, stateName} from './records.js';
+import {labelLinks} from './guards.js';
+import {isInternal, isStep, keyLink, requestLine} from './records.js';
 import {table} from './reports.js';
 import {inService, localName, ownerOf, serviceOf, services} from './services.js';
+import {resultView, sentenceView} from './story.js';
 
 /**
  * @typedef {import('./guards.js').Operation} Operation
@@ -15,7 +16,6 @@ import {inService, localName, ownerOf, serviceOf, services} from './services.js'
  */
 
 const pageSize = 200; // The API finds repeats only within a page.
-const maxResponses = 20; // of a page; lists have no responses, so each status takes a call
 const maxBlockNotes = 5; // With more, the label is probably not an order.
 
 /**
@@ -67,18 +67,18 @@ export async function findOperations({title, parameters, service}, {tenant, scop
     let added;
     do {
       /** @type {{records: Operation[], next_cursor?: string}} */
-      const page = await get('keys', {...parameters, scope, all_tenants: !tenant || undefined, limit: pageSize, cursor}, tenant, service);
+      const page = await get('keys', {...parameters, released: true, scope, all_tenants: !tenant || undefined, limit: pageSize, cursor}, tenant, service);
       added = page.records.filter(record => !isInternal(record) && !isStep(record));
       cursor = page.next_cursor;
     } while (cursor && added.length === 0 && !signal.aborted);
     records.push(...added);
     records.sort(byStart);
-    await addResponses(added);
+    const notes = parameters.label_value ? await blockNotes(records) : [];
     heading.replaceChildren(element('span', {}, cursor ? 'At least ' : '', plural(records.length, 'operation'), ' ', title));
     const tenants = [...new Set(records.map(record => record.tenant))];
     const several = parameters.account && tenants.length > new Set(tenants.map(serviceOf)).size;
     content.replaceChildren(...several ? [element('p', {class: 'hint'}, 'This account has several tenants. Each login provider has its own, so they can be different customers.')] : [],
-      ...parameters.label_value ? blockNotes(records) : [], ...repeatGroups(records).map(repeatCard), operationTable(records));
+      ...notes, ...repeatGroups(records).map(repeatCard), operationTable(records));
     incomplete.hidden = !cursor;
   }
   async function showMore() {
@@ -98,47 +98,29 @@ export async function findOperations({title, parameters, service}, {tenant, scop
 /** @type {(a: Operation, b: Operation) => number} */
 const byStart = (a, b) => Date.parse(a.created_at ?? '') - Date.parse(b.created_at ?? '') || (a.token ?? 0) - (b.token ?? 0);
 
-/**
- * addResponses adds the responses of the latest completed records. A record without one is shown only as completed.
- * @param {Operation[]} records
- */
-async function addResponses(records) {
-  await Promise.allSettled(records.filter(({state, order_status}) => state === 'completed' && order_status !== 'paid').sort(byStart).slice(-maxResponses).map(async record => {
-    const {token, response} = await get(keyPath(record), {}, record.tenant);
-    if (token === record.token && response) record.response = {status: response.status};
-  }));
-}
-
-/**
- * result returns how an operation has ended.
- * @param {Operation} record
- * @returns {string}
- */
-function result(record) {
-  const status = record.response?.status ?? 0;
-  if (record.declined) return 'declined';
-  if (record.order_status) return record.order_status === 'paid' ? 'order paid' : 'payment failed';
-  if (status >= 400) return 'may have succeeded';
-  return status >= 200 && status < 300 ? 'succeeded' : stateName(record);
-}
-
 /** @param {Operation} record */
-function resultView(record) {
-  const {response, blocks, allowed, would_refuse} = record, text = result(record);
-  return element('span', {}, element('strong', {class: `result ${text.replaceAll(' ', '-')}`}, text), response && ` (${response.status})`,
-    [blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused', record.erased_at && 'erased']
-      .map(note => note && element('small', {class: 'line'}, note)));
+function outcomeView(record) {
+  const {response_status, blocks, allowed, would_refuse, earlier_attempts = []} = record;
+  const notes = [
+    ...earlier_attempts.map(sentenceView),
+    blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused', record.erased_at && 'erased',
+  ];
+  return element('span', {}, resultView(record), response_status && ` (${response_status})`,
+    notes.map(note => note && element('small', {class: 'line'}, note)));
 }
 
 /**
- * blockNotes returns a paragraph for each record that blocks new keys.
+ * blockNotes returns a paragraph for each record that blocks new keys. The list is useful without those that fail to load.
  * @param {Operation[]} records
  */
-function blockNotes(records) {
+async function blockNotes(records) {
   const blocking = records.filter(record => record.blocks);
-  return blocking.length > maxBlockNotes ? [] : blocking.map(record => element('p', {class: 'block'},
-    element('code', {}, record.key), ' blocks new keys for ', guardedThing(record, guardsOf(record)[0]), inService(ownerOf(record)),
-    '. The block ends ', blockEnd(record), '.'));
+  if (blocking.length > maxBlockNotes) return [];
+  const notes = await Promise.all(blocking.filter(({key}) => key !== '.' && key !== '..').map(async record => {
+    const {story} = await get(keyPath(record, '/history'), {}, record.tenant).catch(() => ({}));
+    return story?.block && element('p', {class: 'block'}, element('code', {}, record.key), inService(ownerOf(record)), ': ', sentenceView(story.block));
+  }));
+  return notes.filter(Boolean);
 }
 
 /**
@@ -158,13 +140,13 @@ function repeatGroups(records) {
 
 /** @param {Operation[]} group */
 function repeatCard(group) {
-  const results = group.map(result), [{once_per, route, request}] = group, kind = route || once_per?.name || request;
+  const results = group.map(record => resultView(record).textContent), [{once_per, route, request}] = group, kind = route || once_per?.name || request;
   const tenantsDiffer = group.some(({tenant}) => tenant !== group[0].tenant);
   const counts = [...new Set(results)].map(text => `${number(results.filter(other => other === text).length)} ${text}`);
   return element('section', {class: 'card repeats'},
     element('h2', {}, plural(group.length, 'key'), kind && [' for ', element('bdi', {}, kind)], inService(ownerOf(group[0])), `: ${counts.join(', ')}`),
     element('ol', {}, group.map(record => element('li', {},
-      element('a', {href: keyLink(record)}, record.key), element('small', {}, time(record.created_at), tenantsDiffer && ` · ${record.tenant}`), resultView(record),
+      element('a', {href: keyLink(record)}, record.key), element('small', {}, time(record.created_at), tenantsDiffer && ` · ${record.tenant}`), outcomeView(record),
       record.repeats && element('p', {}, record.repeats.text)))));
 }
 
@@ -172,6 +154,6 @@ function repeatCard(group) {
 function operationTable(records) {
   return element('div', {class: 'card'}, table(['Key', 'Started', 'Request', 'Result', 'Labels'], records.map(record => [
     [element('a', {href: keyLink(record)}, record.key), element('small', {}, record.tenant, record.scope && record.scope !== record.route && ` · scope ${record.scope}`)],
-    time(record.created_at), requestLine({request: undefined, route: '', ...record}) || '–', resultView(record), element('span', {}, record.labels ?? record.erased_labels ? labelLinks(record) : '–'),
+    time(record.created_at), requestLine({request: undefined, route: '', ...record}) || '–', outcomeView(record), element('span', {}, record.labels ?? record.erased_labels ? labelLinks(record) : '–'),
   ])));
 }

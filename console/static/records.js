@@ -1,13 +1,5 @@
 // Describes records and decisions in words.
 
-const stateNames = {absent: 'free', in_progress: 'running', completed: 'completed', unknown: 'unknown', expired: 'expired'};
-
-// stateName returns the state of a record in one word.
-export function stateName(record) {
-  if (!record.unfinished) return stateNames[record.state];
-  return !record.operation ? 'unfinished' : record.operation.stopped ? 'stopped' : 'resuming';
-}
-
 // mayRepeat reports whether the next request runs the operation again, because it is marked as safe to repeat.
 export function mayRepeat(record) {
   return record.state === 'in_progress' && record.on_lapse === 'retry' && Date.parse(record.lease_expires_at) < Date.now();
@@ -30,9 +22,6 @@ const actions = {completed: 'Marked as completed', released: 'Released', resumed
 
 // decisionTitle returns what an operator decided about a key, such as "Released by alice".
 export function decisionTitle({action, who}) { return `${actions[action]} by ${who}`; }
-
-// freesKey reports whether the action of a decision lets the same key run again.
-export function freesKey(action) { return action === 'released' || action === 'deleted'; }
 
 // keyLink returns the address of a key's page.
 export function keyLink({tenant, scope, key}) { return `#key?${new URLSearchParams({tenant, scope, key})}`; }

@@ -5,11 +5,14 @@ import {element} from './dom.js';
 import {get} from './api.js';
 import {listDecisions} from './history.js';
 import {accountQuery, findOperations, labelQueries} from './operations.js';
-import {isInternal, isStep, keyLink, keyName, stateName, summary} from './records.js';
+import {isInternal, isStep, keyLink, keyName, summary} from './records.js';
 import {inService, localName, ownerOf, refreshServices, serviceFlag, serviceLabel, serviceOf, services} from './services.js';
 import {mayChooseTenant, mayReadDecisions, session} from './session.js';
+import {resultView} from './story.js';
 
 const maxMatches = 50;
+// A test compares this with the node's sentence.
+const noRecord = 'The key was never used, or its record was released, was deleted, or has expired. Refused requests leave no record.';
 const validKey = /^[ -~]{0,255}$/;
 
 // searchPage shows the records that match. If only one key matches, it goes to the page of that key. Labels and accounts have an
@@ -47,7 +50,7 @@ export async function searchPage({key = '', digest, tenant, scope, service}, sig
   if (matches.length === 0) {
     return element('section', {class: 'answer'}, element('p', {class: 'eyebrow'}, element('code', {}, name || digest)),
       element('h1', {}, hashed ? 'A record may exist' : digest ? 'No record has this digest' : 'There is no record of this key'),
-      hashed || element('p', {}, 'No request has used this key, or its record was released, was deleted, or has expired.'),
+      hashed || element('p', {}, noRecord),
       indexed && element('p', {}, 'No record has it as the value of a label or as its account.'), limits());
   }
   return element('section', {}, element('h1', {}, exact ? `${matches.length} records have the key ${name}` : `Keys that begin with ${name}`), hashed,
@@ -72,8 +75,7 @@ async function rememberedAnswer(name, tenant, service) {
   return element('section', {class: 'answer expired'}, element('p', {class: 'eyebrow'}, element('code', {}, name), inService(label)),
     element('h1', {}, asKey ? `A request with this key was completed on ${asKey}` : `An operation for this value was completed on ${asValue}`),
     element('p', {}, 'Its record has ended, and the cluster remembers only a hash of it, without a readable account or response.'),
-    asKey && element('p', {}, element('strong', {}, 'A retry now '), 'receives 409 key_expired, if it is the same request from the same account.'),
-    asValue && element('p', {}, element('strong', {}, 'A new key '), 'receives 409 guard_already_done from the same guard. To allow one, use ',
+    asValue && element('p', {}, 'Its guard still counts it. To allow another operation, use ',
       element('code', {}, `onced keys allow${serviceFlag(label)} --label`), '.'));
 }
 
@@ -113,7 +115,7 @@ function otherMatches(lists, account, keys) {
 
 function matchList(matches) {
   return element('ul', {class: 'card matches'}, matches.map(record => element('li', {},
-    element('a', {href: keyLink(record)}, keyName(record)), element('span', {class: record.unfinished ? 'unfinished' : record.state}, stateName(record)),
+    element('a', {href: keyLink(record)}, keyName(record)), resultView(record),
     element('small', {}, ownerOf(record) && `Service ${ownerOf(record)} · `, summary(record),
       record.scope && record.scope !== record.route && !isStep(record) && ` · scope ${record.scope}`))));
 }

@@ -55,7 +55,7 @@ func TestKeysWithSteps(t *testing.T) {
 
 	const result = `{"id":"ch_1","reference":"9007199254740993"}`
 	rig.RunOK(t, s.API, completeStep("--result", result, "--if-token", fmt.Sprint(charge.Token))...)
-	rig.WantFields(t, rig.RunOK(t, s.API, "keys", "get", "order-1"), "step charge done\ncompleted by anonymous\nnext repeat the request")
+	rig.WantFields(t, rig.RunOK(t, s.API, "keys", "get", "order-1"), "step charge done\ncompleted by anonymous\nnext A retry now resumes the operation.\nto do repeat the request")
 	s.Fail("cannot be released", resolve("order-1", "--outcome=released")...)
 	second := s.Start("order-1")
 	if got := s.Step(second, "charge").Response.Body; got != result {
@@ -77,7 +77,7 @@ func TestKeysWithSteps(t *testing.T) {
 	stdout, _, _ = rig.Invoke(t, []string{"ONCED_NODES=" + s.API}, resolve("--step", odd, "--outcome=released", "--yes")...)
 	rig.WantText(t, stdout, "1 settled")
 	rig.WantFields(t, rig.RunOK(t, s.API, "keys", "get", "order-2"), "step "+odd+" did not happen\nreleased by anonymous")
-	rig.WantFields(t, s.Fail("key_not_found", "keys", "get", "--scope", onced.StepScope, string(other.ID.Key)), "operation order-2\nnext the step is free")
+	rig.WantFields(t, s.Fail("key_not_found", "keys", "get", "--scope", onced.StepScope, string(other.ID.Key)), "operation order-2\nnext A retry of its operation can run the step")
 }
 
 // TestKeyFreedByLookup reads a key that a lookup has freed, before and after its operation runs again.
@@ -88,7 +88,7 @@ func TestKeyFreedByLookup(t *testing.T) {
 	s.Call(id, "complete", fmt.Appendf(nil, `{"token":%d,"outcome":"unknown","reason":"no response"}`, token))
 	rig.Shop{T: t, API: s.API, Header: http.Header{wire.LookupHeader: {"true"}}}.Call(id, "release", fmt.Appendf(nil, `{"token":%d}`, token))
 	const first = "attempt 1 started\noutcome unknown\nnot found by a lookup\n"
-	rig.WantFields(t, s.Fail("key_not_found", "keys", "get", "order-1"), first+"tenant default\nstate absent\nnext the key is free")
+	rig.WantFields(t, s.Fail("key_not_found", "keys", "get", "order-1"), first+"tenant default\nstate absent\nnext A retry now runs the operation")
 	rig.WantText(t, s.Fail("key_not_found", "keys", "get", "order-1", "--output=json"), `"outcome":"not_executed","settled_by":"lookup"`)
 	s.Fail("--tenant=default", "keys", "get", "order-1", "--tenant=other")
 	s.Fail("key_not_found", "keys", "forget", "order-1")

@@ -31,10 +31,10 @@ func TestGetOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	for number, texts := range map[string][]string{
-		"A-1042":      {"payment failed  ", "#2 blocks new keys for order=shop/A-1042. The block ends at 20", "onced keys get --tenant=acme card"},
-		"shop/A-1042": {"or when the lookup says failed; after that, the lookup alone decides"},
-		"Ü 2":         {"pays order, with proof, under the name payment", "at the next attempt after 20"},
-		"3":           {"without proof", "says paid, or an operator settles this key"},
+		"A-1042":      {"payment failed  ", "#2: It blocks new keys for order shop/A-1042. The block ends at 20", "onced keys get --tenant=acme card"},
+		"shop/A-1042": {"or when the lookup says failed. After that, the lookup alone decides"},
+		"Ü 2":         {"pays order, with proof, under the name payment", "when a lookup of the order after 20"},
+		"3":           {"without proof", "when an operator releases this key"},
 		"4":           {"at " + record.ExpiresAt.Add(time.Hour).Time().Format(time.DateTime)},
 	} {
 		got := o.Run("keys", "get", number)
@@ -42,8 +42,8 @@ func TestGetOrder(t *testing.T) {
 			rig.WantText(t, got, text)
 		}
 	}
-	rig.WantText(t, o.Run("keys", "get", "A-1042", "--tenant=guest"), "#2 blocks")
-	rig.WantFields(t, o.Run("keys", "get", "3ds", "--tenant=guest"), "payment it has failed")
+	rig.WantText(t, o.Run("keys", "get", "A-1042", "--tenant=guest"), "#2: It blocks")
+	rig.WantFields(t, o.Run("keys", "get", "3ds", "--tenant=guest"), "standing The payment has failed")
 	o.Fail("key_not_found", "keys", "get", "A-1042", "--tenant=globex")
 	o.Fail("key_not_found", "keys", "get", "c-card")
 	o.Fail("onced keys list --label=A-1042", "keys", "get", "A-1042", "--output=json")
@@ -55,7 +55,7 @@ func TestGetOrder(t *testing.T) {
 	rig.WantText(t, o.Run("keys", "list", "--tenant=acme", "--digest="+unproven.Digest()), "unproven")
 	got := o.Run("keys", "get", "3")
 	rig.WantText(t, got, "check the order in your service")
-	rig.WantFields(t, got, "payment the lookup said that the order is paid\nnext a retry gets guard_already_done")
+	rig.WantFields(t, got, "summary The lookup said that the order is paid\nnext A retry now receives guard_already_done.")
 	got += o.Run("keys", "get", "3", "--output=json") + o.Run("import", "jsonl", "--dry-run", rig.WriteFile(t, o.Run("export", "-")))
 	rig.WantText(t, got, "order paid, kept until")
 	for _, wrong := range []string{"status 409", `"status":409`, "found by a lookup", "one_at_a_time"} {
@@ -63,6 +63,35 @@ func TestGetOrder(t *testing.T) {
 			t.Errorf("got %q in\n%s", wrong, got)
 		}
 	}
+}
+
+// TestStoryOfOrder finds a released attempt, a decline, and the payment by the order and by the customer.
+func TestStoryOfOrder(t *testing.T) {
+	t.Parallel()
+	o := rig.OrdersAt(t, rig.StartNode(t, nil).API, "")
+	click := func(key string) onced.ReserveRequest {
+		return o.Answered(rig.Paying("ann", key, "A-7"), onced.OrderUnpaid)
+	}
+	o.Finish(click("crashed"), 0)
+	if _, err := o.Resolve(t.Context(), onced.ResolveRequest{ID: onced.ID{Tenant: "ann", Key: "crashed"}, Reason: "{time}\nnext forged"}); err != nil {
+		t.Fatal(err)
+	}
+	rig.WantText(t, o.Run("keys", "get", "A-7"), "released")
+	o.Finish(click("no-funds"), http.StatusPaymentRequired)
+	o.Finish(click("paid"), http.StatusCreated)
+	o.Want(onced.CodeGuardDone, click("refused"))
+	for _, args := range [][]string{{"get", "A-7"}, {"list", "--label=A-7"}, {"list", "--account=ann"}} {
+		got := o.Run(append([]string{"keys"}, args...)...)
+		for _, text := range []string{"released  ", "declined  ", "succeeded, blocks", "#1: The operation may have run in attempt 1, but an operator"} {
+			rig.WantText(t, got, text)
+		}
+	}
+	o.WantListed("no-funds paid", "--label=A-7") // in JSON
+	rig.WantText(t, o.Run("keys", "list", "--tenant=ann", "--state=completed"), "declined")
+	got := o.Fail("key_not_found", "keys", "get", "crashed", "--tenant=ann")
+	rig.WantFields(t, got, "next A retry now receives guard_already_done, because another key has paid the order.")
+	rig.WantText(t, got, `Reason: "{time}\nnext forged"`)
+	o.Fail("Refused requests leave no record", "keys", "get", "refused", "--tenant=ann")
 }
 
 func TestAllowOrder(t *testing.T) {
@@ -76,7 +105,7 @@ func TestAllowOrder(t *testing.T) {
 	o.Finish(o.Answered(rig.Paying("acme", "b", "7"), onced.OrderUnpaid), http.StatusCreated)
 	rig.WantText(t, o.Run("keys", "allow", "b", "--tenant=acme", "--reason=r"), "can run once if")
 	o.Finish(o.Answered(rig.Paying("acme", "c", "7"), onced.OrderUnpaid), 0)
-	rig.WantFields(t, o.Run("keys", "resolve", "c", "--tenant=acme", "--outcome=completed", "--status=201", "--reason=r"), "block ends at 20")
+	rig.WantText(t, o.Run("keys", "resolve", "c", "--tenant=acme", "--outcome=completed", "--status=201", "--reason=r"), "block ends at 20")
 
 	o.Finish(rig.Guarded("acme", "old", "POST /pay", "8"), http.StatusCreated)
 	both := rig.Guarded("acme", "both", "POST /pay", "8")

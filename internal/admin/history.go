@@ -26,6 +26,9 @@ type KeyHistory struct {
 	Step      *onced.Step // like Record.Step, but also for a step that has not happened
 	// Remembered has the days on which requests with this key were completed whose records have ended, the oldest first.
 	Remembered []stored.Day
+
+	Facts        // only inside a node
+	Story *Story // nil if the node is too old to send it
 }
 
 // StepHistory is the history of one step of an operation.

@@ -16,12 +16,14 @@ type historyBody struct {
 	Step      *onced.Step     `json:"step,omitzero"`
 
 	Remembered []stored.Day `json:"remembered,omitempty"`
+	Story      *admin.Story `json:"story,omitzero"`
 }
 
 type stepBody struct {
 	Name     string          `json:"name"`
 	Record   *recordBody     `json:"record"`
 	Attempts []onced.Attempt `json:"attempts"`
+	State    string          `json:"state,omitzero"`
 }
 
 type replaysBody struct {
@@ -64,9 +66,9 @@ func decisionsOf(bodies []decisionBody) []admin.Decision {
 // EncodeKeyHistory returns the history of a key as JSON. It includes the decisions only if the caller may see them.
 func EncodeKeyHistory(h admin.KeyHistory, withDecisions bool) []byte {
 	b := historyBody{Replays: &replaysBody{h.Replays.Count, h.Replays.LastAt, h.Replays.Since, h.Replays.Complete}}
-	b.Attempts, b.Step, b.Remembered = h.Attempts, h.Step, h.Remembered
+	b.Attempts, b.Step, b.Remembered, b.Story = h.Attempts, h.Step, h.Remembered, h.Story
 	for _, s := range h.Steps {
-		b.Steps = append(b.Steps, stepBody{s.Name, newRecord(s.Record), s.Attempts})
+		b.Steps = append(b.Steps, stepBody{s.Name, newRecord(s.Record), s.Attempts, s.State(h.Now)})
 	}
 	if withDecisions {
 		b.Decisions = newDecisions(h.Decisions)
@@ -84,7 +86,7 @@ func DecodeKeyHistory(data []byte) (admin.KeyHistory, error) {
 		return admin.KeyHistory{}, errors.New("the response is not the history of a key")
 	}
 	h := admin.KeyHistory{Replays: admin.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts, Step: b.Step}
-	h.Remembered = b.Remembered
+	h.Remembered, h.Story = b.Remembered, b.Story
 	for _, s := range b.Steps {
 		record, err := s.Record.record()
 		if err != nil {

@@ -8,6 +8,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/protect"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/store"
 )
 
@@ -23,11 +25,33 @@ func (k *Calls) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, 
 	if err == nil {
 		history.Remembered, err = k.rememberedDays(id)
 	}
+	if err == nil {
+		history.Facts, err = fsm.FactsOf(id, factsView{table: k.table})
+	}
 	if err != nil {
 		return admin.KeyHistory{}, Unavailable(err)
 	}
+	history.MayRunUntil = protect.MayRunUntil(history.Record)
 	history.Replays, history.Decisions = k.countReplays(ctx, id), page.Decisions
 	return history, nil
+}
+
+// factsView has the methods that fsm.FactsOf uses.
+type factsView struct {
+	fsm.View
+	table *store.Table
+}
+
+func (v factsView) Row(id onced.ID) (*fsm.Row, error) { return v.table.Row(id) }
+func (v factsView) Meta() fsm.Meta                    { return v.table.Meta() }
+
+func (v factsView) Memos(name string) ([]stored.Memo, error) {
+	return v.table.FindMemos(name, int(stored.RememberedDays)+1)
+}
+
+func (v factsView) Memo(day stored.Day, name string) (string, bool, error) {
+	memo, exists, err := v.table.Memo(day, name)
+	return memo.Value, exists, err
 }
 
 // ListDecisions implements admin.History.

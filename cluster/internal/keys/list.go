@@ -51,7 +51,8 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 				return false
 			}
 			if state == onced.StateAbsent { // Someone who asks for one key also needs its attempts that may have run.
-				return (kind.NextKey != nil || r.Digest != "") && r.State == onced.StateAbsent && !r.Unfinished && len(row.AttemptsAt(now)) > 0
+				isWanted := kind.NextKey != nil || r.Digest != "" || r.Released
+				return isWanted && r.State == onced.StateAbsent && !r.Unfinished && len(row.AttemptsAt(now)) > 0
 			}
 			return (r.State == onced.StateAbsent || r.State == state) && (!r.Unfinished || row.Unfinished(now))
 		},
@@ -80,12 +81,12 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 			return onced.ListResult{}, Unavailable(err)
 		}
 		for _, row := range page.Rows {
-			shown, err := k.table.Meta().Shown(row.ID, row.Row, k.table.Row)
+			record, err := k.listed(row, now)
 			if err != nil {
 				k.node.Fail(err)
 				return onced.ListResult{}, Unavailable(err)
 			}
-			result.Records = append(result.Records, fsm.RecordOf(row.ID, shown, now))
+			result.Records = append(result.Records, record)
 		}
 		switch {
 		case !page.More, r.Digest != "" && len(result.Records) >= len(k.table.Services(r.OfService)): // One record of a service has it.
@@ -100,6 +101,15 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 		}
 		return result, nil
 	}
+}
+
+func (k *Calls) listed(row store.ListRow, now int64) (onced.Record, error) {
+	shown, err := k.table.Meta().Shown(row.ID, row.Row, k.table.Row)
+	if err != nil {
+		return onced.Record{}, err
+	}
+	record, _, err := fsm.ListedRecord(row.ID, shown, now)
+	return record, err
 }
 
 // checkPage returns the limit of a page of a list.

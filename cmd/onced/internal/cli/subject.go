@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/admin"
 )
 
 // LabelText returns a label as NAME=VALUE. A value cannot pass for several labels.
@@ -53,43 +54,15 @@ func guardTexts(s *onced.Subject) (texts []string) {
 	return texts
 }
 
-// MainGuard returns the guard to name for a guarded record: its order, unless that ignores the record, and otherwise its first.
-func MainGuard(r onced.Record) onced.Guard {
-	if r.Subject.HasOrder() && r.OrderStatus != onced.OrderFailed {
-		return r.Subject.Pays.Guard()
-	}
-	return r.Subject.Guards()[0]
-}
-
-// PrintSubject passes the rows about the labels and guards of a record to row. blockEnd says when its block ends, and can be "".
-func PrintSubject(r onced.Record, blockEnd string, row func(name, value string)) {
+// PrintSubject passes the rows about the labels and guards of a record to row.
+func PrintSubject(r onced.Record, row func(name, value string)) {
 	for _, text := range LabelTexts(r.Subject) {
 		row("label", text)
 	}
 	for _, text := range guardTexts(r.Subject) {
 		row("guard", text)
 	}
-	if r.Blocks() {
-		row("blocks", "new keys for "+LabelText(r.Subject, MainGuard(r).Label))
-		if blockEnd != "" {
-			row("block ends", blockEnd)
-		}
-	}
-	switch r.OrderStatus {
-	case onced.OrderPaid:
-		row("payment", "the lookup said that the order is paid, by this request or another")
-	case onced.OrderFailed:
-		row("payment", "it has failed or was undone, so pays ignores this key")
-	}
-	if r.Declined && !r.Subject.IsGuarded() && r.Step == nil {
-		row("declined", "yes, so a retry after its retention runs again")
-	} else if r.Declined {
-		row("declined", "yes, so it had no effect and blocks no other key")
-	}
-	if r.Allowed {
-		row("allowed", "an operator has allowed another operation, so it blocks no other key")
-	}
-	if r.WouldRefuse != "" {
-		row("observed", "a guard would have refused it with "+Printable(string(r.WouldRefuse)))
+	for _, sentence := range admin.Standing(r) {
+		row("standing", OneLine(sentence.Text))
 	}
 }

@@ -36,6 +36,7 @@ func recordJSON(r onced.Record, h admin.KeyHistory) []byte {
 	if !hasHistory(h) {
 		return record
 	}
+	h.Now = onced.InstantOf(time.Now())
 	return fmt.Appendf(record[:len(record)-len("}")], `,"history":%s}`, wire.EncodeKeyHistory(h, len(h.Decisions) > 0))
 }
 
@@ -62,7 +63,7 @@ func printHistory(w io.Writer, r onced.Record, h admin.KeyHistory, now time.Time
 	if r.State == onced.StateAbsent {
 		attempts = h.Attempts
 	}
-	for i, a := range attempts {
+	for _, a := range attempts {
 		name := fmt.Sprintf("attempt %d", a.Number)
 		if a.Number == 0 {
 			name = "before a gap"
@@ -71,14 +72,11 @@ func printHistory(w io.Writer, r onced.Record, h admin.KeyHistory, now time.Time
 			a.SettledBy = ""
 		}
 		lines, decision := t.attemptLines(r.ID, a, len(r.Steps) > 0 || r.Operation != nil)
-		if a.Outcome == onced.AttemptUnknown && i < len(attempts)-1 && len(r.Steps) == 0 {
-			lines = append(lines, "never settled, so it may have run too")
-		}
 		t.rows(name, lines...)
 		t.rows("decision", decision...)
 	}
 	for _, step := range h.Steps {
-		lines := []string{stepState(step, now)}
+		lines := []string{step.State(onced.InstantOf(now))}
 		for _, a := range step.Attempts {
 			events, decision := t.attemptLines(step.Record.ID, a, false)
 			lines = slices.Concat(lines, events, decision)
@@ -156,22 +154,4 @@ func settlementText(a onced.Attempt) string {
 		return "completed by " + who
 	}
 	return "released by " + who
-}
-
-// stepState returns the state of a step in words.
-func stepState(step admin.StepHistory, now time.Time) string {
-	earlier := step.Attempts[:max(len(step.Attempts)-1, 0)]
-	switch r := step.Record; {
-	case r.State == onced.StateAbsent:
-		return "did not happen"
-	case r.State == onced.StateUnknown:
-		return "unknown: it may or may not have happened"
-	case r.State == onced.StateInProgress && r.OnLapse == onced.Retry && r.LeaseExpiresAt.Time().Before(now):
-		return "unknown, safe to repeat"
-	case r.State == onced.StateInProgress:
-		return "running"
-	case slices.ContainsFunc(earlier, func(a onced.Attempt) bool { return a.Outcome == onced.AttemptUnknown }):
-		return "done, possibly more than once"
-	}
-	return "done"
 }

@@ -48,6 +48,10 @@ func refuseEmptyFlags(parsed *kong.Context, values map[string]string) error {
 func listReadable(ctx context.Context, k cli.KeyClient, r *onced.ListRequest) (onced.ListResult, error) {
 	r.AllTenants = r.AllTenants && !k.Limits().OneTenant
 	page, err := k.Client.List(ctx, *r) // Markers have neither labels nor accounts.
+	if r.Released && onced.CodeOf(err) == onced.CodeInvalidRequest { // The node is of an older release.
+		r.Released = false
+		page, err = k.Client.List(ctx, *r)
+	}
 	if r.AllTenants && onced.CodeOf(err) == onced.CodeForbidden {
 		r.AllTenants = false
 		page, err = k.Client.List(ctx, *r)
@@ -62,7 +66,7 @@ func (c *keysList) listOperations(a *cli.App, parsed *kong.Context, r onced.List
 			return err
 		}
 	}
-	r.Account = c.Account
+	r.Account, r.Released = c.Account, !c.JSON() // Programs expect only records.
 	r.AllTenants = r.AllTenants || c.Tenant == "" || c.Account != "" && !cli.OnCommandLine(parsed, "tenant")
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
 		list := recordList{w: a.Stdout, json: c.JSON(), account: c.Account}
@@ -126,6 +130,9 @@ func (l *recordList) printOperations(records []onced.Record, value string) error
 		rows = append(rows, []string{fmt.Sprint(l.count), r.CreatedAt.Time().Format(time.DateTime), l.owner(r),
 			cli.ShortenKey(cli.Printable(string(r.Key))), cli.Printable(r.Scope),
 			cli.ShortenKey(cli.Printable(routeOf(r))), strings.Join(standing(r), ", "), strings.Join(cli.LabelTexts(r.Subject), " "), ""})
+		for _, sentence := range admin.EarlierAttempts(r) {
+			fmt.Fprintf(&causes, "\n#%d: %s", l.count, sentence.Text)
+		}
 		if r.Repeats != nil {
 			fmt.Fprintf(&causes, "\n#%d repeats #%d. %s", l.count, numbers[r.Repeats.Of], r.Repeats.Cause.Text())
 		}

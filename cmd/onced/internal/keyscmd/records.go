@@ -28,6 +28,7 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 		return err
 	}
 	now := time.Now()
+	story := storyOf(r, h, now)
 	t := cli.NewTable(a.Stdout)
 	row := func(name, value string) {
 		if value != "" {
@@ -47,6 +48,10 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 		row("operation", cli.Printable(string(s.Key))+"; to see it, run "+keyCommand("get", onced.ID{Tenant: r.Tenant, Scope: s.Scope, Key: s.Key}, ""))
 	}
 	row("state", stateName(r))
+	row("summary", sentenceText(story.Headline, now))
+	for _, detail := range story.Details {
+		row("", sentenceText(detail, now))
+	}
 	if r.State != onced.StateAbsent {
 		row("attempt", fmt.Sprint(attemptNumber(r)))
 		row("token", fmt.Sprint(uint64(r.Token)))
@@ -62,7 +67,8 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 			row("lookup", cli.Printable(r.Lookup.Name))
 			row("account", cli.Printable(r.Lookup.Account))
 		}
-		cli.PrintSubject(r, blockEnd(r, now), row)
+		cli.PrintSubject(r, row)
+		row("block", sentenceText(story.Block, now))
 		if r.Imported {
 			row("imported", "yes")
 		}
@@ -83,23 +89,14 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 	if r.State == onced.StateCompleted && hasHistory(h) {
 		row("replays", replaySummary(h.Replays, now))
 	}
-	if len(h.Remembered) > 0 {
-		row("remembered", "a request with this key was completed on "+dayList(h.Remembered)+", and its record has ended")
-	}
+	row("remembered", dayList(h.Remembered))
 	printHistory(t, r, h, now)
 	if r.Response != nil {
 		row("response", summary(r.Response))
 	}
-	switch {
-	case r.Operation != nil && r.State == onced.StateUnknown:
-		printNamedAdvice(row, r, h, now)
-	case r.Unfinished:
-		row("next", unfinishedAdvice(r, h, now))
-	case r.State == onced.StateAbsent && len(h.Remembered) > 0:
-		row("next", "a retry gets key_expired, and does not run, unless it sets a tombstone that has ended; "+
-			"a different request can use the key; to let the same one run again, use onced keys forget")
-	default:
-		row("next", nextStep(r, now))
+	row("next", sentenceText(story.Retry, now))
+	for _, text := range advice(r, h, now) {
+		row("to do", text)
 	}
 	if err := t.Flush(); err != nil || r.Response == nil || r.Response.IsErased() {
 		return err
@@ -107,15 +104,23 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 	return printResponse(a.Stdout, r.Response)
 }
 
+// storyOf returns the node's story. Without one, it says only what the record alone proves.
+func storyOf(r onced.Record, h admin.KeyHistory, now time.Time) *admin.Story {
+	if h.Story != nil {
+		return h.Story
+	}
+	facts := admin.Facts{Record: r, Now: onced.InstantOf(now), MayRunUntil: protect.MayRunUntil(r)}
+	return &admin.Story{Block: facts.Block()}
+}
+
+func sentenceText(s admin.Sentence, now time.Time) string {
+	return strings.NewReplacer("{time}", formatInstant(s.Time, now), "{value}", cli.Printable(s.Value)).Replace(cli.OneLine(s.Text))
+}
+
 // stateName returns the state of a record for people. An unfinished operation is known to have started.
 func stateName(r onced.Record) string {
-	switch {
-	case stopReason(r) != "":
-		return "stopped"
-	case r.Unfinished && r.Operation != nil:
-		return "resuming"
-	case r.Unfinished:
-		return "unfinished"
+	if r.Unfinished {
+		return admin.ResultOf(r)
 	}
 	return r.State.String()
 }
@@ -132,46 +137,35 @@ func replaySummary(r admin.Replays, now time.Time) string {
 	return text
 }
 
-// nextStep returns what the operator should do about an unknown record, or what happens to a free key. It never advises
-// to release a key too early, because the operation could then run twice.
-func nextStep(r onced.Record, now time.Time) string {
-	settle := fmt.Sprintf("check whether the operation happened, and run onced keys resolve --if-token %d", r.Token)
+// advice returns what the operator can do about a record, with the commands. It never advises to release a key too early,
+// because the operation could then run twice.
+func advice(r onced.Record, h admin.KeyHistory, now time.Time) []string {
+	isResultLost := r.Response != nil && r.Response.BodyOmitted && r.OnLapse == onced.Hold && r.ErasedAt == 0
 	switch {
-	case r.State == onced.StateAbsent && isStep(r.ID):
-		return "the step is free, so the next attempt of its operation runs it, unless the operation is completed"
-	case r.State == onced.StateAbsent:
-		return "the key is free, so the next retry runs the operation"
-	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid && !r.Declined:
-		return "a retry gets guard_already_done, and does not run; " + admin.UnconfirmedAdvice
-	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid:
-		return "a retry gets guard_already_done, and does not run"
-	case r.State == onced.StateCompleted && r.ErasedAt != 0:
-		return "a retry gets response_not_kept, and does not run"
-	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
-		if r.Response != nil && r.Response.BodyOmitted && r.OnLapse == onced.Hold {
-			return lostResultAdvice(onced.ID{Tenant: r.Tenant, Scope: r.Step.Scope, Key: r.Step.Key}, r.Step.Name)
-		}
-		return "the operation is not completed yet; its next attempt receives this step's result"
+	case r.State == onced.StateAbsent && len(h.Remembered) > 0:
+		return []string{"to let the same request run again, use onced keys forget"}
+	case r.Step != nil && r.ExpiresAt == 0 && isResultLost:
+		return []string{lostResultAdvice(onced.ID{Tenant: r.Tenant, Scope: r.Step.Scope, Key: r.Step.Key}, r.Step.Name)}
 	case r.State != onced.StateUnknown:
-		return ""
-	case r.ErasedAt != 0 && r.Step == nil && !mayRun(r, now):
-		return "no retry or lookup continues an erased operation; " + settle
+		return nil
+	case r.Operation != nil:
+		return namedAdvice(r, h, now)
+	case r.Unfinished:
+		return []string{unfinishedAdvice(r, h, now)}
 	case r.Step != nil:
-		return stepAdvice(r, now)
-	case mayRun(r, now):
-		return "wait until " + formatInstant(protect.MayRunUntil(r), now) + ", because the operation may still be running"
-	case followsOrder(r) && r.Subject.Pays.Proof:
-		return "wait for the next attempt to pay the order, or " + settle
-	case followsOrder(r) && r.Lookup == nil: // Nothing looks an order up in the background.
-		return settle
-	case r.Service != "" && r.GapQuietAt == 0 && !admin.StaysUnknown(r.UnknownSince(), now): // a gateway ran the operation
-		return "wait a few minutes if the route has a lookup; otherwise, " + settle
-	case r.Lookup != nil && r.Lookup.Name != "" && (r.GapQuietAt == 0 || r.Lookup.ByAccount) && !admin.StaysUnknown(r.UnknownSince(), now):
-		return "wait a few minutes for the service's lookup; if that does not settle it, " + settle
-	case !hasTimeLimit(r):
-		return "make sure that no process is still running the operation, then " + settle
+		return []string{stepAdvice(r, now)}
 	}
-	return settle
+	settle := fmt.Sprintf("check whether the operation happened, and run onced keys resolve --if-token %d", r.Token)
+	mayHaveLookup := r.Service != "" || admin.HasLookup(r) || r.Subject.HasOrder()
+	switch {
+	case mayRun(r, now):
+		settle = "wait until " + formatInstant(protect.MayRunUntil(r), now) + ", because the operation may still be running"
+	case mayHaveLookup && r.ErasedAt == 0 && !admin.StaysUnknown(r.UnknownSince(), now):
+		settle = "wait a few minutes if the route has a lookup; otherwise, " + settle
+	case !hasTimeLimit(r):
+		settle = "make sure that no process is still running the operation, then " + settle
+	}
+	return []string{settle}
 }
 
 func summary(r *onced.Response) string {
@@ -288,8 +282,8 @@ func (l *recordList) row(r onced.Record, now time.Time) []string {
 	if l.tenants {
 		tenant = l.owner(r)
 	}
-	if !l.oneState {
-		state = stateName(r)
+	if !l.oneState || r.State == onced.StateCompleted || r.Declined {
+		state = admin.ResultOf(r)
 	}
 	if r.ErasedAt != 0 {
 		state = strings.TrimPrefix(state+", erased", ", ")
@@ -423,15 +417,7 @@ func relative(i onced.Instant, now time.Time) string {
 
 // standing returns the state of a record, and how guards treat it, in a few words each.
 func standing(r onced.Record) []string {
-	words := []string{stateName(r)}
-	switch {
-	case r.Declined:
-		words[0] = "declined"
-	case r.OrderStatus == onced.OrderPaid:
-		words[0] = "order paid"
-	case r.OrderStatus == onced.OrderFailed:
-		words[0] = "payment failed"
-	}
+	words := []string{admin.ResultOf(r)}
 	if r.ErasedAt != 0 {
 		words = append(words, "erased")
 	}

@@ -32,7 +32,7 @@ func TestUnknownRecord(t *testing.T) {
 		if got := b.String(); err != nil || !strings.Contains(got, tc.want) || strings.Contains(got, "lease") {
 			t.Errorf("after %s: %v, want %q in\n%s", tc.since, err, tc.want, got)
 		}
-		next := regexp.MustCompile(`(?m)^next +wait until ` + unknown.Add(30*time.Second).Time().Format(time.DateOnly))
+		next := regexp.MustCompile(`(?m)^to do +wait until ` + unknown.Add(30*time.Second).Time().Format(time.DateOnly))
 		if tc.since == 10*time.Second && !next.MatchString(b.String()) {
 			t.Errorf("%s is missing in\n%s", next, &b)
 		}

@@ -164,6 +164,7 @@ func (s *keySearch) notFound(missing error) error {
 	case s.invalid != nil:
 		return fmt.Errorf("no key was derived from this ID, and %w", s.invalid)
 	default:
+		fmt.Fprintln(s.app.Stderr, "note: "+admin.NoRecord)
 		return suggestFlag(missing)
 	}
 	for _, r := range s.matches {
@@ -210,7 +211,7 @@ func (s *keySearch) printMatch(w io.Writer, r onced.Record) {
 	if strings.HasPrefix(string(r.Key), "-") {
 		words = append(words, "--")
 	}
-	state := stateName(r)
+	state := admin.ResultOf(r)
 	if r.State == onced.StateAbsent {
 		state = "no record now, but a history"
 	} else if route := routeOf(r); route != "" {

@@ -54,24 +54,14 @@ func keyCommand(verb string, id onced.ID, flags string) string {
 	return command + " " + cli.ShellQuote(string(id.Key)) + flags
 }
 
-// blockingStep returns a step that must be settled, or must end, before its operation can be completed.
-func blockingStep(steps []admin.StepHistory) (admin.StepHistory, bool) {
-	for _, state := range []onced.State{onced.StateUnknown, onced.StateInProgress} {
-		if i := slices.IndexFunc(steps, func(s admin.StepHistory) bool { return s.Record.State == state && s.Record.OnLapse == onced.Hold }); i >= 0 {
-			return steps[i], true
-		}
-	}
-	return admin.StepHistory{}, false
-}
-
 // unfinishedAdvice returns what the operator should do about an unfinished operation.
 func unfinishedAdvice(r onced.Record, h admin.KeyHistory, now time.Time) string {
-	step, blocked := blockingStep(h.Steps)
+	step, blocked := admin.BlockingStep(h.Steps)
 	switch {
 	case !hasHistory(h):
-		return "a retry resumes the operation unless a step is unknown; the states of the steps were not read"
+		return "" // The states of the steps were not read.
 	case !blocked:
-		return "repeat the request with this key, which resumes the operation; if you finish it by hand instead, run " +
+		return "repeat the request with this key; if you finish it by hand instead, run " +
 			keyCommand("resolve", r.ID, fmt.Sprintf(" --if-token %d --outcome completed", r.Token))
 	case step.Record.State == onced.StateInProgress:
 		return fmt.Sprintf("wait for the step %s, which is still running", cli.Printable(step.Name))
@@ -86,7 +76,7 @@ func stepAdvice(r onced.Record, now time.Time) string {
 		keyCommand("resolve", operation, fmt.Sprintf(" --step=%s --if-token %d", cli.ShellQuote(r.Step.Name), r.Token)))
 	switch {
 	case r.Lookup != nil:
-		return fmt.Sprintf("a retry or a resume of the operation looks up the step %s; if that does not settle it, %s", name, waitFirst(r, now, settle))
+		return "if its lookup does not settle it, " + waitFirst(r, now, settle)
 	case !hasTimeLimit(r):
 		settle = "make sure that no process is still running the operation, then " + settle
 	}
@@ -128,7 +118,7 @@ func (c *keysResolve) checkSteps(ctx context.Context, k cli.KeyClient, request o
 	if err != nil || len(h.Steps) == 0 { // The cluster enforces the rules. This only explains them.
 		return nil
 	}
-	if step, blocked := blockingStep(h.Steps); blocked && step.Record.State == onced.StateUnknown {
+	if step, blocked := admin.BlockingStep(h.Steps); blocked && step.Record.State == onced.StateUnknown {
 		return fmt.Errorf("the outcome of the step %s is unknown, so settle it first: add --step=%s", cli.Printable(step.Name), cli.ShellQuote(step.Name))
 	}
 	if request.Response == nil {
