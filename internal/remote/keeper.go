@@ -107,7 +107,7 @@ func (c *Client) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Rec
 		return onced.Record{}, err
 	}
 	q := newPost(id, "resolve", wire.EncodeResolve(r))
-	q.once, q.op = true, ""
+	q.once, q.op = r.Token == 0, "" // Without a token, a second try could settle a later attempt.
 	return c.doRecord(ctx, q)
 }
 

@@ -3,6 +3,7 @@ package wire
 import (
 	"cmp"
 	"encoding/json/jsontext"
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -248,7 +249,7 @@ func checkResolve(outcome, result string, hasResult bool, reason string) error {
 		return invalid(`the outcome is %.40q; expected "completed" or "released"`, outcome)
 	case (outcome == "completed") != hasResult:
 		return invalid(`a %q is required for the outcome "completed", and only for it`, result)
-	case reason == "":
+	case strings.TrimSpace(reason) == "":
 		return invalid(`the field "reason" is missing; it explains the change in the audit log`)
 	}
 	return nil
