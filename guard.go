@@ -15,7 +15,8 @@ import (
 // Guards lets an operator make an exception to a guard.
 type Guards interface {
 	// Allow makes the guards of a completed or expired record ignore it, so that another key can run. The record still
-	// replays. It is safe to repeat. A key that is only remembered is forgotten instead, and the result is an absent record.
+	// replays. It is safe to repeat with the same Who and Reason.
+	// A key that is only remembered is forgotten instead, and the result is an absent record.
 	//
 	// Problems: CodeKeyNotFound, CodeRequestInProgress, CodeOutcomeUnknown, CodeStaleToken, and CodeInvalidRequest if the
 	// record blocks no other key.

@@ -38,7 +38,8 @@ type Keeper interface {
 	Renew(ctx context.Context, r RenewRequest) (Record, error)
 
 	// Resolve settles an unknown record on behalf of an operator (spec §5.9). After a release, the state of
-	// the returned record is StateAbsent.
+	// the returned record is StateAbsent, unless the call is a repetition and the key has been used again.
+	// If someone else has decided first, the problem says who (spec §3.9).
 	//
 	// Problems: CodeKeyNotFound, CodeRequestInProgress, CodeAlreadyCompleted, and CodeStaleToken.
 	Resolve(ctx context.Context, r ResolveRequest) (Record, error)

@@ -34,6 +34,9 @@ func (h keysNode) Submit(ctx context.Context, c *command.Command, source propose
 	unknown = errors.As(err, &gaveUp) && gaveUp.Unknown
 	switch {
 	case err == nil:
+		if isOperatorChange(c) && h.n.applier.index.wait(ctx, result.Index) != nil {
+			return fsm.Result{}, true, keys.Unavailable(errors.New("this node has not applied the change yet"))
+		}
 		decoded, err := fsm.DecodeResult(result.Result)
 		if err != nil {
 			return fsm.Result{}, true, keys.Unavailable(err)
@@ -47,6 +50,12 @@ func (h keysNode) Submit(ctx context.Context, c *command.Command, source propose
 		err = errors.New("the connection to the leader was lost during the call")
 	}
 	return fsm.Result{}, unknown, keys.Unavailable(err)
+}
+
+// isOperatorChange reports whether a follower must apply a command before it confirms it (spec §3.4). Otherwise, it could
+// still replay a record that the command has deleted, erased, or replaced.
+func isOperatorChange(c *command.Command) bool {
+	return c.Decision != nil || c.GetErase() != nil || c.GetImport() != nil
 }
 
 func (h keysNode) WaitForLeaderIndex(ctx context.Context) (onced.Instant, error) {

@@ -254,7 +254,8 @@ paths:
       summary: Settle a record whose outcome is unknown.
       description: |
         An operation that has started a step can only be settled as `completed`, and only after its unknown steps are
-        settled. The call is audited, and the cluster stores the change as a decision.
+        settled. The result of a named operation, a step, or `once` needs a 2xx status and a body in JSON. With a `token`, the
+        call is safe to repeat (§3.9). It is audited, and the cluster stores the change as a decision.
       requestBody:
         required: true
         content:
@@ -279,7 +280,7 @@ paths:
       tags: [operator]
       summary: Make the guards ignore a `completed` or `expired` record, so that another key for the same value can run (§3.16).
       description: |
-        The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or
+        The record still replays. The call is safe to repeat with the same reason, and fails with `invalid_request` if the record has no guard or
         was declined. It is audited, and the cluster stores the change as a decision.
         A key that is only remembered (§3.21) is forgotten instead, and the result has the state `absent`.
       requestBody:
@@ -1327,11 +1328,11 @@ components:
       x-codes: [stale_token, already_completed, outcome_unknown, route_changed]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     ResolveRefused:
-      description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, or one of its steps is unknown.
+      description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, someone else has decided, or one of its steps is unknown.
       x-codes: [request_in_progress, already_completed, stale_token, outcome_unknown]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     AllowRefused:
-      description: The record is not settled, or has another token.
+      description: The record is not settled, has another token, or someone else has decided.
       x-codes: [request_in_progress, outcome_unknown, stale_token]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     MarkerChanged:

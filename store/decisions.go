@@ -47,7 +47,9 @@ type DecisionQuery struct {
 	Service string    // see ListQuery
 	ID      *onced.ID // only the decisions about this key; nil for all keys
 	Before  uint64    // the Next of the previous page; 0 for the first page
-	Limit   int
+	// After is a fencing token. It selects the later decisions, whose numbers come from the same sequence.
+	After onced.Token
+	Limit int
 }
 
 // DecisionPage is one page of decisions, newest first.
@@ -82,7 +84,7 @@ func (d *db) decisions(q DecisionQuery) (page DecisionPage, err error) {
 	if q.Before == 0 {
 		q.Before = math.MaxUint64
 	}
-	iter, err := d.NewIter(&pebble.IterOptions{LowerBound: keyOf(0), UpperBound: keyOf(q.Before)})
+	iter, err := d.NewIter(&pebble.IterOptions{LowerBound: keyOf(uint64(q.After)), UpperBound: keyOf(q.Before)})
 	if err != nil {
 		return page, err
 	}

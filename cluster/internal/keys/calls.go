@@ -23,7 +23,7 @@ import (
 // Node is what the calls need from the node that they run on.
 type Node interface {
 	// Submit returns the result of a command. The error is the problem unavailable. With an error, unknown reports whether the
-	// command may have been applied, or may still be.
+	// command may have been applied, or may still be. After an operator's change, this node's table has the command.
 	Submit(ctx context.Context, c *command.Command, source propose.OwnerSource) (_ fsm.Result, unknown bool, _ error)
 	// WaitForLeaderIndex waits until the table contains every write that was acknowledged before the call. It returns the
 	// leader's time.

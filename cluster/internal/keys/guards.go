@@ -20,5 +20,5 @@ func (k *Calls) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, 
 			return onced.Record{}, err
 		}
 	}
-	return k.submitForRecord(ctx, r.ID, fsm.AllowCommand(r))
+	return k.decide(ctx, r.ID, r.Token, fsm.AllowCommand(r))
 }

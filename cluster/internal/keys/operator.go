@@ -1,11 +1,16 @@
 package keys
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
 )
 
 // Operator calls read the record first and apply only to the attempt that they have found (spec
@@ -16,25 +21,63 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
-	if r.Token == 0 {
-		found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
-		if err != nil {
-			return onced.Record{}, err
-		}
-		r.Token = found.Token
-	}
-	result, err := k.submit(ctx, fsm.ResolveCommand(r), propose.CallerOwner)
-	switch {
-	case err != nil:
+	found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
+	mayBeRepeated := r.Token != 0 && onced.CodeOf(err) == onced.CodeKeyNotFound
+	if err != nil && !mayBeRepeated {
 		return onced.Record{}, err
-	case result.Outcome == fsm.OutcomeKeyNotFound && r.Response == nil && !r.Resume:
-		return onced.Record{ID: r.ID}, nil // the key was released, possibly by an earlier attempt of this call
-	case result.Outcome == fsm.OutcomeAlreadyCompleted && result.Row.IsErased():
-		p := fsm.ProblemOf(r.ID, result)
-		p.Detail += "; its result was erased"
-		return onced.Record{}, p
 	}
-	return fsm.RecordResult(r.ID, result)
+	r.Token = cmp.Or(r.Token, found.Token)
+	c := fsm.ResolveCommand(r)
+	switch {
+	case found.Token != r.Token || found.ErasedAt != 0: // The table refuses it, or nobody can read the result.
+	case r.Resume && found.Unfinished && found.Operation != nil:
+		return k.resume(ctx, found, c)
+	case r.Response != nil && isFunction(found) && !isReadable(r.Response):
+		return onced.Record{}, onced.Problemf(onced.CodeInvalidRequest, "retries would read this response as the result of "+
+			`a function, so it needs the status 200 and a body in JSON, such as {"id":"ch_1"}, "a text" with its quotes, or null; `+
+			"for a decline, add the header Onced-Outcome: declined; nothing was changed")
+	}
+	return k.decide(ctx, r.ID, r.Token, c)
+}
+
+// isFunction reports whether a record belongs to a named operation, a step, or a call of once. The clients compute the
+// same kind of fingerprint for once as for a middleware, which also sends its request.
+func isFunction(r onced.Record) bool {
+	isOnce := strings.HasPrefix(r.Fingerprint, "f1:") && r.Request == "" && r.Service == "" && !r.Imported
+	return isOnce || r.Operation != nil || r.Scope == onced.StepScope
+}
+
+// isReadable reports whether all clients take a response for what it says. They parse its body, and ignore its status.
+func isReadable(r *onced.Response) bool {
+	isJSON := utf8.Valid(r.Body) && json.Valid(r.Body)
+	return r.Status/100 == 2 && (isJSON || r.BodyOmitted)
+}
+
+// resume submits the command that resumes an interrupted named operation, unless that would run nothing.
+func (k *Calls) resume(ctx context.Context, op onced.Record, c *command.Command) (onced.Record, error) {
+	stopped := op.Operation.Stopped
+	if stopped == "" { // It keeps its token until a process takes it, so the table would accept a second resume.
+		d, isOwn, err := k.findDecision(op.ID, op.Token, c.Decision)
+		if err != nil || isOwn {
+			return op, err
+		}
+		if d != nil {
+			return onced.Record{}, decidedProblem(onced.CodeStaleToken, d, op)
+		}
+	}
+	history, err := fsm.HistoryOf(op.ID, k.table.Meta(), k.table.Row)
+	if err != nil {
+		return onced.Record{}, Unavailable(err)
+	}
+	for _, step := range history.Steps {
+		// An export does not say whether a step has a lookup, so the first resume finds out.
+		mayHaveLookup := step.Record.Imported && stopped != onced.StoppedByStep
+		if step.Record.State == onced.StateUnknown && step.Record.Lookup == nil && !mayHaveLookup {
+			return onced.Record{}, onced.Problemf(onced.CodeOutcomeUnknown,
+				"the outcome of the step %q is unknown, so a resume would run nothing; settle the step first", step.Name)
+		}
+	}
+	return k.decide(ctx, op.ID, op.Token, c)
 }
 
 // Forget implements onced.Keeper.

@@ -136,22 +136,24 @@ func (c *keysAllow) allowKey(a *cli.App, parsed *kong.Context) error {
 		}
 		g := guardOf(r, cli.MainGuard(r))
 		g.members = []onced.Record{r}
-		if r.Allowed {
-			return c.allow(ctx, a, k, g, nil)
-		}
-		return c.allow(ctx, a, k, g, []onced.Record{r})
+		return c.allow(ctx, a, k, g, []onced.Record{r}) // If it is already allowed, the node says by whom.
 	})
 }
 
 // allow makes a guard ignore the records, prints them, and says whether other keys still block.
 func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *guardUse, records []onced.Record) error {
 	list := recordList{w: a.Stdout, json: c.JSON()}
+	confirmed := 0
 	for i, r := range records {
 		var err error
 		if records[i], err = k.Allow(ctx, onced.AllowRequest{ID: r.ID, Token: r.Token, Reason: c.Reason}); err != nil {
-			return fmt.Errorf("stopped at the key %s, after changing %s: %w", cli.Printable(string(r.Key)), english.Plural(i, "key", ""), err)
+			fmt.Fprintf(a.Stderr, "%s: %s\n", keyName(r.ID), cli.ErrorLine(explainLost(err)))
+			continue
 		}
-		records[i].Response = nil // as in a list
+		confirmed++
+	}
+	if confirmed < len(records) {
+		return fmt.Errorf("the cluster has confirmed the change for %d of %s", confirmed, english.Plural(len(records), "key", ""))
 	}
 	if err := list.printOperations(records, ""); err != nil {
 		return err

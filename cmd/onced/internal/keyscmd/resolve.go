@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -62,7 +61,7 @@ type manyKeys struct {
 
 // Help returns the details for --help.
 func (*keysResolve) Help() string {
-	return "The exit code is 1 if a record could not be settled. The command is safe to repeat.\n\n" +
+	return "The exit code is 1 if a record could not be settled. The command is safe to repeat with the same reason.\n\n" +
 		"--from takes up to 100,000 keys and 64 MiB. You can delete lines from its file.\n\n" +
 		"A row of a report completes a key if it matches in every column of --by and --succeeded. " +
 		"One match of --failed marks a row as failed. In JSON, a.b is a nested field."
@@ -74,7 +73,7 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.Reason == "" {
+	if strings.TrimSpace(c.Reason) == "" {
 		return cli.Refuse(errors.New("--reason: the text must not be empty"))
 	}
 	response, err := c.response()
@@ -121,7 +120,13 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 	}
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
 		if err := search.refuseGuess(ctx, k, keep); err != nil {
-			return err
+			history, _ := k.KeyHistory(ctx, request.ID) // It only explains the error.
+			if len(history.Decisions) == 0 {
+				return err
+			}
+			if request.Token == 0 { // With a token, the node can tell whether the call is a repetition.
+				return fmt.Errorf("%s: %w", history.Decisions[0].Sentence(), err)
+			}
 		}
 		if c.Step != "" {
 			if request.ID, err = findStep(ctx, k, request.ID, c.Step); err != nil {
@@ -131,19 +136,17 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 		if err := c.checkSteps(ctx, k, request); err != nil {
 			return err
 		}
-		if c.Outcome == "released" && !c.Force {
-			record, err := k.Get(ctx, onced.GetRequest{ID: request.ID})
-			if err != nil {
-				return suggestFlag(err)
-			}
-			if now := time.Now(); mayRun(record, now) {
-				return fmt.Errorf("the operation may still be running until %s; wait until then (with --force, it can run a second time)", formatInstant(protect.MayRunUntil(record), now))
-			}
-			request.Token = cmp.Or(request.Token, record.Token)
-		}
-		record, err := k.Resolve(ctx, request)
-		if err != nil {
+		record, err := k.Get(ctx, onced.GetRequest{ID: request.ID})
+		if err != nil && (request.Token == 0 || onced.CodeOf(err) != onced.CodeKeyNotFound) {
 			return suggestFlag(err)
+		}
+		request.Token = cmp.Or(request.Token, record.Token)
+		if now := time.Now(); c.Outcome == "released" && !c.Force && mayRun(record, now) {
+			return fmt.Errorf("the operation may still be running until %s; wait until then (with --force, it can run a second time)",
+				formatInstant(protect.MayRunUntil(record), now))
+		}
+		if record, err = k.Resolve(ctx, request); err != nil {
+			return explainLost(suggestFlag(err))
 		}
 		return printRecord(a, &c.ClusterFlags, record, admin.KeyHistory{})
 	})
@@ -410,80 +413,16 @@ func (c *keysResolve) confirm(a *cli.App, n int) error {
 	return nil
 }
 
-// maxResolves limits the resolve calls in flight. After this many failures, the command stops.
-const maxResolves = 16
-
-// settlement settles many records and counts the results.
-type settlement struct {
-	Settled int
-	Changed int // since the records were selected
-	Failed  int
-
-	verb string // settle or resume
-	mu   sync.Mutex
-	bar  *terminal.Bar
-}
-
 // settle settles the records that still have the same token.
 func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, request onced.ResolveRequest, records []onced.Record) error {
-	s := &settlement{verb: "settle", bar: terminal.NewBar(a.Stderr)}
-	doing, done := "settling", "settled"
+	b := &bulkChange{verb: "settle", doing: "settling", done: "settled"}
 	if request.Resume {
-		s.verb, doing, done = "resume", "resuming", "resumed"
+		b.verb, b.doing, b.done = "resume", "resuming", "resumed"
 	}
-	s.bar.Begin(doing, "keys")
-	var running sync.WaitGroup
-	free := make(chan struct{}, maxResolves)
-	for _, r := range records {
-		free <- struct{}{}
-		if ctx.Err() != nil || s.failures() >= maxResolves {
-			break
-		}
-		running.Go(func() {
-			defer func() { <-free }()
-			request := request
-			request.ID, request.Token = r.ID, r.Token
-			request.Response = cmp.Or(c.responses[r.ID], request.Response)
-			_, err := k.Resolve(ctx, request)
-			s.add(r, err, len(records))
-		})
-	}
-	running.Wait()
-	s.bar.Finish()
-	s.Failed = len(records) - s.Settled - s.Changed // including those that were not tried
-	if c.JSON() {
-		if _, err := fmt.Fprintf(a.Stdout, `{%q:%d,"changed":%d,"failed":%d}`+"\n", done, s.Settled, s.Changed, s.Failed); err != nil {
-			return err
-		}
-	} else {
-		fmt.Fprintf(a.Stdout, "\n%s %s, %s changed in the meantime, %s failed\n",
-			terminal.Thousands(s.Settled), done, terminal.Thousands(s.Changed), terminal.Thousands(s.Failed))
-	}
-	if s.Failed > 0 {
-		return fmt.Errorf("%s could not be %s; fix the errors above, and run the command again", english.Plural(s.Failed, "key", ""), done)
-	}
-	return nil
-}
-
-func (s *settlement) failures() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.Failed
-}
-
-// add counts the result of a call.
-func (s *settlement) add(r onced.Record, err error, total int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch onced.CodeOf(err) {
-	case "":
-		s.Settled++
-	case onced.CodeStaleToken, onced.CodeAlreadyCompleted, onced.CodeKeyNotFound, onced.CodeRequestInProgress:
-		s.Changed++
-		s.bar.Printf("skipped %s of %s, because it has changed: %s", cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
-	default:
-		s.Failed++
-		s.bar.Printf("could not %s %s of %s: %s", s.verb, cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
-	}
-	s.bar.Step(s.Settled+s.Changed+s.Failed, total)
+	return b.run(ctx, a, c.JSON(), records, func(r onced.Record) (onced.Record, error) {
+		request := request
+		request.ID, request.Token = r.ID, r.Token
+		request.Response = cmp.Or(c.responses[r.ID], request.Response)
+		return k.Resolve(ctx, request)
+	})
 }

@@ -69,7 +69,7 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 		return err
 	}
 	if r, err = k.Resolve(ctx, onced.ResolveRequest{ID: id, Token: r.Token, Resume: true, Reason: c.Reason}); err != nil {
-		return err
+		return explainLost(err)
 	}
 	history, _ := fullHistory(ctx, k, id) // Without it, only the states of the steps are missing.
 	return printRecord(a, &c.ClusterFlags, r, history)
