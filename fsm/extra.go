@@ -119,7 +119,8 @@ func (e *Extra) append(b []byte) []byte {
 		b = appendSubject(b, e.Subject)
 	}
 	if s := e.Standing; s != (Standing{}) {
-		b = append(b, bits(s.Declined, s.Allowed, s.RanOutsideSteps, s.LateResponse, s.Shared, s.OrderPaid, s.OrderFailed), byte(s.Overrode))
+		b = append(b, bits(s.Declined, s.Allowed, s.RanOutsideSteps, s.LateResponse, s.Shared, s.OrderPaid, s.OrderFailed, s.Kept))
+		b = append(b, byte(s.Overrode)|bits(s.Checked)<<7) // No Outcome needs the highest bit.
 	}
 	if len(e.Members) > 0 {
 		b = appendInts(b, int64(len(e.Members)))
@@ -166,10 +167,10 @@ func (d *decoder) extra() *Extra {
 		e.Subject = d.subject()
 	}
 	if flags&extraStanding != 0 {
-		set := d.byte()
+		set, more := d.byte(), d.byte()
 		e.Standing = Standing{
 			Declined: set&1 != 0, Allowed: set&2 != 0, RanOutsideSteps: set&4 != 0, LateResponse: set&8 != 0, Shared: set&16 != 0,
-			OrderPaid: set&32 != 0, OrderFailed: set&64 != 0, Overrode: Outcome(d.byte()),
+			OrderPaid: set&32 != 0, OrderFailed: set&64 != 0, Kept: set&128 != 0, Overrode: Outcome(more & 127), Checked: more&128 != 0,
 		}
 	}
 	if flags&extraMembers != 0 {

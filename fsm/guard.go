@@ -28,6 +28,10 @@ type Standing struct {
 	Overrode Outcome // the refusal that the reserve has ignored, or 0
 
 	OrderPaid, OrderFailed bool // see onced.Record.OrderStatus; they need OrderLevel
+
+	// These fields need OrderPaid and UnconfirmedLevel.
+	Kept    bool // the retention does not run until the row is erased; see keepUnconfirmed
+	Checked bool // an operator has checked the order
 }
 
 // checkGuards refuses a key that another record blocks. For a payment, it leaves the order to checkOrder. It also leaves all

@@ -1561,6 +1561,7 @@ type Check struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ExpectedToken uint64                 `protobuf:"varint,2,opt,name=expected_token,json=expectedToken,proto3" json:"expected_token,omitempty"`
+	OnlyKeep      bool                   `protobuf:"varint,3,opt,name=only_keep,json=onlyKeep,proto3" json:"only_keep,omitempty"` // the order stays unconfirmed, but no longer expires; the leader sends this for older records
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1607,6 +1608,13 @@ func (x *Check) GetExpectedToken() uint64 {
 		return x.ExpectedToken
 	}
 	return 0
+}
+
+func (x *Check) GetOnlyKeep() bool {
+	if x != nil {
+		return x.OnlyKeep
+	}
+	return false
 }
 
 // Lookup is a onced.Lookup.
@@ -3209,6 +3217,7 @@ type Item struct {
 	Erased        bool           `protobuf:"varint,21,opt,name=erased,proto3" json:"erased,omitempty"`                             // needs feature level 8
 	OrderStatus   string         `protobuf:"bytes,22,opt,name=order_status,json=orderStatus,proto3" json:"order_status,omitempty"` // needs feature level 9
 	Operation     *OpenOperation `protobuf:"bytes,23,opt,name=operation,proto3" json:"operation,omitempty"`                        // needs feature level 10
+	Checked       bool           `protobuf:"varint,24,opt,name=checked,proto3" json:"checked,omitempty"`                           // needs feature level 14
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3402,6 +3411,13 @@ func (x *Item) GetOperation() *OpenOperation {
 		return x.Operation
 	}
 	return nil
+}
+
+func (x *Item) GetChecked() bool {
+	if x != nil {
+		return x.Checked
+	}
+	return false
 }
 
 // OpenOperation is a onced.ItemOperation.
@@ -4299,10 +4315,11 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x0facross_accounts\x18\x03 \x01(\bR\x0eacrossAccounts\"T\n" +
 	"\x05Allow\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
-	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\"T\n" +
+	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\"q\n" +
 	"\x05Check\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
-	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\"m\n" +
+	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\x12\x1b\n" +
+	"\tonly_keep\x18\x03 \x01(\bR\bonlyKeep\"m\n" +
 	"\x06Lookup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x1d\n" +
@@ -4431,7 +4448,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x06Import\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.onced.command.v1.ItemR\x05items\x12\x19\n" +
 	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\x12\x16\n" +
-	"\x06routes\x18\x03 \x01(\fR\x06routes\"\xa6\x06\n" +
+	"\x06routes\x18\x03 \x01(\fR\x06routes\"\xc0\x06\n" +
 	"\x04Item\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\bR\aunknown\x126\n" +
@@ -4458,7 +4475,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aallowed\x18\x14 \x01(\bR\aallowed\x12\x16\n" +
 	"\x06erased\x18\x15 \x01(\bR\x06erased\x12!\n" +
 	"\forder_status\x18\x16 \x01(\tR\vorderStatus\x12=\n" +
-	"\toperation\x18\x17 \x01(\v2\x1f.onced.command.v1.OpenOperationR\toperation\"\xb4\x02\n" +
+	"\toperation\x18\x17 \x01(\v2\x1f.onced.command.v1.OpenOperationR\toperation\x12\x18\n" +
+	"\achecked\x18\x18 \x01(\bR\achecked\"\xb4\x02\n" +
 	"\rOpenOperation\x12*\n" +
 	"\x04call\x18\x01 \x01(\v2\x16.onced.command.v1.CallR\x04call\x12\x14\n" +
 	"\x05steps\x18\x02 \x03(\tR\x05steps\x12\x18\n" +

@@ -64,6 +64,7 @@ type Item struct {
 	Declined      bool
 	Allowed       bool
 	OrderStatus   onced.OrderStatus
+	Checked       bool           // with onced.OrderPaid, the record is unconfirmed unless this is set
 	Operation     *ItemOperation // only for a record with steps, or an unknown one with a name
 }
 
@@ -181,6 +182,8 @@ func (i *Item) Validate() error {
 		return onced.Problemf(onced.CodeInvalidRequest, `"operation" requires a completed or unknown record that is not a step`)
 	case i.Operation != nil && i.Operation.Name != "" && (i.State != onced.StateUnknown || i.Erased):
 		return onced.Problemf(onced.CodeInvalidRequest, `an "operation" with a name requires an unknown record that is not erased`)
+	case i.Checked && i.OrderStatus != onced.OrderPaid:
+		return onced.Problemf(onced.CodeInvalidRequest, `"checked" requires the "order_status" "paid"`)
 	case IsMemoID(i.ID) && i.Value == nil:
 		_, err := i.Memos()
 		return err

@@ -37,6 +37,7 @@ type itemBody struct {
 	Declined      bool                 `json:"declined,omitzero"`
 	Allowed       bool                 `json:"allowed,omitzero"`
 	OrderStatus   onced.OrderStatus    `json:"order_status,omitzero"`
+	Checked       bool                 `json:"checked,omitzero"`
 	Operation     *admin.ItemOperation `json:"operation,omitzero"`
 	Value         *string              `json:"value,omitzero"`
 	ValueBase64   []byte               `json:"value_base64,omitzero"`
@@ -72,7 +73,7 @@ func newItem(i admin.Item) itemBody {
 		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
 		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
 		Subject: newSubject(i.Subject), ErasedLabels: erasedLabels(i.Subject), Declined: i.Declined, Allowed: i.Allowed, OrderStatus: i.OrderStatus,
-		Operation: i.Operation,
+		Checked: i.Checked, Operation: i.Operation,
 	}
 	b.Key, b.KeyBase64 = textOrBytes(string(i.Key))
 	switch {
@@ -135,7 +136,7 @@ func (b *itemBody) item() (admin.Item, error) {
 		Fingerprint: b.Fingerprint, Attempt: b.Attempt, Route: b.Route, Request: b.Request,
 		UnknownReason: b.UnknownReason, Checkpoint: b.Checkpoint, Response: response,
 		Subject: b.Subject.withErased(b.ErasedLabels), Declined: b.Declined, Allowed: b.Allowed, Erased: b.Erased || b.ValueErased,
-		OrderStatus: b.OrderStatus, Operation: b.Operation,
+		OrderStatus: b.OrderStatus, Checked: b.Checked, Operation: b.Operation,
 	}, err
 }
 
