@@ -156,20 +156,21 @@ type GetRequest struct {
 
 // ListRequest contains the arguments of Keeper.List.
 type ListRequest struct {
-	Tenant     string
-	AllTenants bool    // list the records of every tenant; Tenant must be ""
-	OfService  string  // for an operator: only the tenants of this private service, or of DefaultService; "" = all
-	Scope      *string // nil = all scopes
-	State      State   // StateAbsent = all states
-	Unfinished bool    // only records that are Unfinished
-	Prefix     string  // of the key
-	Exact      bool    // Prefix is the whole key
-	Digest     string  // only the record with this ID.Digest; "" = all records
-	LabelValue string  // only records that have a label with this value; "" = all records
-	Label      string  // the name of that label; "" = any
-	Account    string  // only the tenants of this account; "" = all
-	Limit      int     // 0 = DefaultListLimit
-	Cursor     string  // the previous page's NextCursor
+	Tenant      string
+	AllTenants  bool    // list the records of every tenant; Tenant must be ""
+	OfService   string  // for an operator: only the tenants of this private service, or of DefaultService; "" = all
+	Scope       *string // nil = all scopes
+	State       State   // StateAbsent = all states
+	Unfinished  bool    // only records that are Unfinished
+	Unconfirmed bool    // only records that are Unconfirmed
+	Prefix      string  // of the key
+	Exact       bool    // Prefix is the whole key
+	Digest      string  // only the record with this ID.Digest; "" = all records
+	LabelValue  string  // only records that have a label with this value; "" = all records
+	Label       string  // the name of that label; "" = any
+	Account     string  // only the tenants of this account; "" = all
+	Limit       int     // 0 = DefaultListLimit
+	Cursor      string  // the previous page's NextCursor
 }
 
 // ListResult is one page of records.

@@ -63,6 +63,9 @@ type Record struct {
 	// OrderStatus is OrderPaid if the lookup of the order has completed the record, which then has no response to replay. It is
 	// OrderFailed if the record no longer blocks its order, although it is not Declined. Otherwise, it is "".
 	OrderStatus OrderStatus
+	// Unconfirmed means that the OrderStatus is OrderPaid, and that an operator still has to check the order, because the rest of
+	// its handler may not have run. Until then, the record does not expire, and ExpiresAt is 0 (spec §3.19).
+	Unconfirmed bool
 	// WouldRefuse is the refusal of a guard that the reserve has overridden with ObserveGuards, or "".
 	WouldRefuse Code
 	Repeats     *Repeat // only in a list by label; see MarkRepeats

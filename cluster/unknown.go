@@ -189,8 +189,8 @@ const maxLatestUnconfirmed = 20
 // UnconfirmedOrders returns the records of [admin.UnconfirmedOrders] in this node's table, the newest first.
 func (n *Node) UnconfirmedOrders() (records []onced.Record, _ error) {
 	rows, err := n.table.UnconfirmedOrders()
-	for _, row := range rows {
-		records = append(records, fsm.RecordOf(row.ID, row.Row, row.Row.CompletedAt))
+	for id, row := range rows {
+		records = append(records, fsm.RecordOf(id, row, row.CompletedAt))
 	}
 	slices.SortFunc(records, func(a, b onced.Record) int {
 		return cmp.Or(cmp.Compare(b.CompletedAt, a.CompletedAt), cmp.Compare(b.Token, a.Token))
@@ -198,7 +198,7 @@ func (n *Node) UnconfirmedOrders() (records []onced.Record, _ error) {
 	return records, err
 }
 
-// watchUnconfirmed regularly counts the unconfirmed orders. The leader also logs each one, because the log outlasts the record.
+// watchUnconfirmed regularly counts the unconfirmed orders. The leader also logs each one.
 func (n *Node) watchUnconfirmed() {
 	var logged map[onced.Token]bool
 	for n.ctx.Err() == nil {
@@ -221,6 +221,21 @@ func (n *Node) watchUnconfirmed() {
 		}
 		logged = current
 		n.unconfirmed.Store(&orders)
-		sleep(n.ctx, max(time.Second, 20*time.Since(start)))
+		pause := max(time.Second, 20*time.Since(start))
+		n.keepOlderOrders(records)
+		sleep(n.ctx, pause)
+	}
+}
+
+// keepOlderOrders has the leader end the expiration of the unconfirmed orders from below fsm.UnconfirmedLevel. After an
+// error, the next call continues.
+func (n *Node) keepOlderOrders(records []onced.Record) {
+	if n.servingTerm.Load() == 0 || n.featureLevel() < fsm.UnconfirmedLevel {
+		return
+	}
+	for _, r := range records {
+		if r.ExpiresAt != 0 && n.writeCommand(n.ctx, fsm.KeepCommand(r.ID, r.Token)) != nil {
+			return
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/routelist"
 )
@@ -147,14 +148,14 @@ func TestUnconfirmedOrders(t *testing.T) {
 		c.wantUnconfirmed()
 
 		held := map[string]onced.Record{}
-		for _, key := range []string{"expires", "refunded", "slow"} {
+		for _, key := range []string{"checked", "refunded", "slow"} {
 			r := paying(key, "secret-"+key)
-			r.Request, r.Retention, r.Tombstone = "POST /secret-path", 5*time.Minute, time.Hour
+			r.Request, r.Retention, r.Tombstone = "POST /secret-path", 5*time.Minute, time.Minute
 			held[key], _ = c.wantPayment(r, onced.OrderUnpaid, "")
 			time.Sleep(20 * time.Second)
 			c.wantPayment(paying("retry", "secret-"+key), onced.OrderPaid, onced.CodeGuardDone)
 		}
-		c.wantUnconfirmed("slow", "refunded", "expires")
+		c.wantUnconfirmed("slow", "refunded", "checked")
 		if text := log.String(); strings.Count(text, "an order is unconfirmed") != 3 || strings.Contains(text, "secret-") {
 			t.Errorf("want one line for each order, without a secret, in\n%s", text)
 		}
@@ -162,13 +163,58 @@ func TestUnconfirmedOrders(t *testing.T) {
 			c.restart(i)
 			time.Sleep(20 * time.Second)
 		}
-		c.wantUnconfirmed("slow", "refunded", "expires")
+		c.wantUnconfirmed("slow", "refunded", "checked")
 
 		c.complete(held["slow"], 201)
 		again, _ := c.wantPayment(paying("again", "secret-refunded"), onced.OrderFailed, "")
 		c.complete(again, 201)
-		c.wantUnconfirmed("expires")
-		time.Sleep(4 * time.Minute)
+		time.Sleep(10 * time.Minute) // Its retention and its tombstone would be over.
+		c.wantUnconfirmed("checked")
+
+		check := func(node int, who string) error {
+			_, err := c.nodes[node].Check(c.t.Context(), admin.CheckRequest{ID: id("checked"), Who: who, Reason: "shipped"})
+			return err
+		}
+		c.must(check(0, "ann"))
+		c.must(check(1, "ann"))
+		wantProblem(c.t, check(2, "bob"), onced.CodeStaleToken, `"ann" checked`)
+		c.wantDecisions("checked", 1)
+		c.wantUnconfirmed()
+		c.wantPayment(paying("after the check", "secret-checked"), onced.OrderUnpaid, onced.CodeGuardDone)
+	})
+}
+
+// TestOlderUnconfirmedOrders upgrades a cluster whose unconfirmed order would expire.
+func TestOlderUnconfirmedOrders(t *testing.T) {
+	level := uint32(admin.MinLevel)
+	inVirtualTime(t, func(cfg *cluster.Config) {
+		slowHeartbeats(cfg)
+		cfg.SetMaxLevel(level)
+	}, func(c *virtualCluster) {
+		ctx := c.t.Context()
+		r := paying("older", "7")
+		r.Retention = 5 * time.Minute
+		c.wantPayment(r, onced.OrderUnpaid, "")
+		time.Sleep(20 * time.Second)
+		c.wantPayment(paying("retry", "7"), onced.OrderPaid, onced.CodeGuardDone)
+		c.wantUnconfirmed("older")
+		check := admin.CheckRequest{ID: r.ID, Reason: "shipped"}
+		_, err := c.nodes[0].Check(ctx, check)
+		wantProblem(c.t, err, onced.CodeInvalidRequest, "feature level 14")
+		exported, err := c.nodes[0].Export(ctx, "")
+		c.must(err)
+		exported.Items[0].Checked = true
+		_, err = c.nodes[0].Import(ctx, admin.ImportRequest{Items: exported.Items})
+		wantProblem(c.t, err, onced.CodeInvalidRequest, "feature level 14")
+
+		level = fsm.Version
+		for i := range c.nodes {
+			c.restart(i)
+		}
+		time.Sleep(10 * time.Minute)
+		c.wantUnconfirmed("older")
+		_, err = c.nodes[0].Check(ctx, check)
+		c.must(err)
 		c.wantUnconfirmed()
 	})
 }

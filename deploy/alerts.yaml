@@ -324,7 +324,8 @@ groups:
         annotations:
           summary: "Orders are paid, but their handler was interrupted."
           description: |-
-            [Check each order](docs/troubleshooting.md#an-order-is-unconfirmed) in your service.
+            `onced keys list --unconfirmed` shows the orders. [Check each one](docs/troubleshooting.md#an-order-is-unconfirmed)
+            in your service, and then run `onced keys check`, which ends this alert.
       - alert: OncedLookupsFail
         # The second line finds the first event, which creates the time series.
         expr: |

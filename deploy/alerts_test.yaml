@@ -192,7 +192,7 @@ tests:
             exp_annotations: {summary: "Operations of POST /charge may have happened, and someone must check."}
       - {alertname: OncedOutcomesUnknown, eval_time: 7m, exp_alerts: []}
 
-  - name: an order is unconfirmed until its record expires
+  - name: an order is unconfirmed until an operator checks it
     interval: 1m
     input_series:
       - {series: 'onced_unconfirmed_orders{job="onced", instance="n1"}', values: 0 1 0}

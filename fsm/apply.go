@@ -162,6 +162,8 @@ func (x executor) run(index uint64, c *command.Command) (*Row, Outcome, error) {
 		return x.answer(k.Answer)
 	case *command.Command_Allow:
 		return x.allow(k.Allow, c.Decision)
+	case *command.Command_Check:
+		return x.check(k.Check, c.Decision)
 	case *command.Command_Erase:
 		return nil, OutcomeDone, x.erase(k.Erase)
 	case *command.Command_Expire:

@@ -78,13 +78,14 @@ var orderRow = func() fsm.Row {
 	return row
 }()
 
-// namedRow also has the fields of feature levels 10 and 11.
+// namedRow also has the fields of feature levels 10 to 14.
 var namedRow = func() fsm.Row {
 	row, e := orderRow, *orderRow.Extra
 	e.Named = &fsm.Named{
 		Name: "n", Account: "a", Caller: "c", Input: "[]", Since: 1, DueAt: 2, Errors: 3, Crashes: 4, Resumed: true, Offered: true, Wanted: true,
 		Stopped: onced.StoppedByCode, Payment: "p", Replaced: true, Canceled: fsm.OutcomeCanceledByAge, PassedAt: 5,
 	}
+	e.Standing.Kept, e.Standing.Checked = true, true
 	row.Extra = &e
 	return row
 }()
@@ -190,6 +191,7 @@ func allCommands() []*command.Command {
 		fsm.APITokensCommand(admin.APITokenChange{Who: "w", Revoke: []admin.TokenDigest{{2}}, Confirm: []admin.TokenDigest{{3}},
 			Create: &admin.APIToken{Digest: admin.TokenDigest{1}, Name: "n", Tenant: "t", Roles: []string{"client"}, ExpiresAt: 4}}),
 		{Kind: &command.Command_ChangeMemory{ChangeMemory: &command.ChangeMemory{Limit: 1, Forget: []byte("f")}}},
+		fsm.KeepCommand(testID("k"), 1),
 	}
 }
 

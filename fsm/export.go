@@ -13,7 +13,7 @@ func ExportRow(id onced.ID, r *Row, now int64) (item admin.Item, err error) {
 		ID: id, State: r.StateAt(now), Attempt: r.Attempt, CreatedAt: onced.Instant(r.CreatedAt), Tombstone: duration(r.Tombstone),
 		Route: r.Route, Request: r.Request, UnknownReason: r.UnknownReason, Checkpoint: r.Checkpoint,
 		Subject: r.subject(), Declined: r.extra().Standing.Declined, Allowed: r.extra().Standing.Allowed, Erased: r.IsErased(),
-		OrderStatus: r.orderStatus(), Operation: r.exportOperation(now),
+		OrderStatus: r.orderStatus(), Checked: r.extra().Standing.Checked, Operation: r.exportOperation(now),
 	}
 	if !r.AnyFingerprint {
 		item.Fingerprint = new(r.Fingerprint)
@@ -23,6 +23,9 @@ func ExportRow(id onced.ID, r *Row, now int64) (item admin.Item, err error) {
 		if e := r.extra(); e.Step != nil && e.EndsAt == 0 { // The operation may never be finished in the other cluster.
 			item.ExpiresAt = onced.Instant(now).Add(onced.MaxRetention)
 		}
+	}
+	if r.IsKept() { // It must not expire in the file either.
+		item.ExpiresAt, item.Retention = 0, duration(r.Retention)
 	}
 	switch item.State {
 	case onced.StateInProgress, onced.StateUnknown:

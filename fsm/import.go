@@ -89,7 +89,7 @@ func importedRow(item *command.Item, now int64) *Row {
 	}
 	if item.Subject != nil || item.Declined || item.Allowed {
 		row.Extra = &Extra{Subject: subjectOf(item.Subject), Standing: Standing{
-			Declined: item.Declined, Allowed: item.Allowed,
+			Declined: item.Declined, Allowed: item.Allowed, Checked: item.Checked,
 			OrderPaid: item.OrderStatus == string(onced.OrderPaid), OrderFailed: item.OrderStatus == string(onced.OrderFailed),
 		}}
 	}
@@ -133,7 +133,11 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (admin.ImportOutcome, err
 		old.Settled() && !row.Settled(),
 		!old.followsImports() && !old.Settled() && (row.Settled() || row.AnyFingerprint || row.isAheadOf(old)): // Both systems have started the operation.
 		return admin.ImportConflict, nil
-	case !old.followsImports():
+	case old.IsUnconfirmed() && row.extra().Standing.Checked && row.CreatedAt == old.CreatedAt: // It was checked after a backup.
+		checked := *old
+		checked.edit().Standing.Checked = true
+		return admin.ImportUpdated, x.put(id, old, &checked)
+	case !old.followsImports() || old.IsKept():
 		return admin.ImportPresent, nil
 	}
 	next, outcome := *old, admin.ImportPresent
@@ -321,7 +325,7 @@ func ImportCommand(r admin.ImportRequest) *command.Command {
 			Attempt: item.Attempt, Route: item.Route, Request: item.Request, UnknownReason: item.UnknownReason,
 			Checkpoint: item.Checkpoint, Response: responseMessage(item.Response),
 			Subject: subjectMessage(item.Subject), Declined: item.Declined, Allowed: item.Allowed, Erased: item.Erased,
-			OrderStatus: string(item.OrderStatus), Operation: openOperationMessage(item.Operation),
+			OrderStatus: string(item.OrderStatus), Checked: item.Checked, Operation: openOperationMessage(item.Operation),
 		}
 		if item.Fingerprint != nil {
 			m.Fingerprint = []byte(*item.Fingerprint)

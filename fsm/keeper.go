@@ -218,6 +218,10 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 		record.Unfinished, record.Attempts = r.Unfinished(now), r.AttemptsAt(now)
 		record.Subject, record.Declined, record.Allowed = e.Subject, e.Standing.Declined, e.Standing.Allowed
 		record.OrderStatus, record.Operation = r.orderStatus(), r.progress(now)
+		record.Unconfirmed = r.IsUnconfirmed() && record.State == onced.StateCompleted
+		if r.IsKept() {
+			record.ExpiresAt = 0
+		}
 		if r.IsErased() {
 			record.ErasedAt, record.Fingerprint = onced.Instant(e.ErasedAt), ""
 		}

@@ -39,6 +39,9 @@ func TestRecordOf(t *testing.T) {
 	now := fullRow.LeaseUntil
 	record := fsm.RecordOf(testID("k"), &unknown, now)
 	record.Unfinished = fsm.RecordOf(testID("k"), &fsm.Row{Phase: fsm.PhaseUnknown, Extra: guardedRow.Extra}, now).Unfinished // No erased row is.
+	paid := fullRow
+	paid.Extra = &fsm.Extra{Standing: fsm.Standing{OrderPaid: true}}
+	record.Unconfirmed = fsm.RecordOf(testID("k"), &paid, now).Unconfirmed
 	other := reflect.ValueOf(record)
 	for field, value := range reflect.ValueOf(fsm.RecordOf(testID("k"), &fullRow, now)).Fields() {
 		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && field.Name != "Response" && field.Name != "Repeats" { // Others set these.

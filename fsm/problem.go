@@ -75,6 +75,8 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		p = onced.Problemf(onced.CodeInvalidRequest, "only a named operation that still has its input can be resumed; nothing was changed")
 	case OutcomeBlocksNothing:
 		p = onced.Problemf(onced.CodeInvalidRequest, "the record blocks no other key, because it has no guard or was declined; nothing was changed")
+	case OutcomeNotUnconfirmed:
+		p = onced.Problemf(onced.CodeStaleToken, "the record is not an unconfirmed order, or no longer is; nothing was changed")
 	case OutcomeStepSkipped:
 		p = onced.Problemf(onced.CodeStepNotExecuted, "the step was not executed in an earlier attempt, which then continued without it")
 	case OutcomeNoSuchStep:

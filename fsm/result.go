@@ -72,6 +72,8 @@ const (
 	OutcomeNotResumable   Outcome = 44
 
 	OutcomeRemembered Outcome = 45 // the request has no record; the CompletedAt of Result.Row is the start of its day
+
+	OutcomeNotUnconfirmed Outcome = 46 // there is nothing to check
 )
 
 var outcomeNames = map[Outcome]string{
@@ -117,6 +119,7 @@ var outcomeNames = map[Outcome]string{
 	OutcomeNoPayment:        "no_payment",
 	OutcomeNotResumable:     "not_resumable",
 	OutcomeRemembered:       "remembered",
+	OutcomeNotUnconfirmed:   "not_unconfirmed",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.

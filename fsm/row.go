@@ -102,8 +102,13 @@ func (r *Row) StateAt(now int64) onced.State {
 
 // ExpiresAt returns the end of a settled record's retention.
 func (r *Row) ExpiresAt() int64 {
-	if e := r.extra(); e.Step != nil {
+	switch e := r.extra(); {
+	case e.Step != nil:
 		return cmp.Or(e.EndsAt, int64(admin.MaxInstant))
+	case e.Standing.Kept && r.IsErased():
+		return e.ErasedAt + r.Retention
+	case e.Standing.Kept:
+		return int64(admin.MaxInstant)
 	}
 	return r.CompletedAt + r.Retention
 }
@@ -122,11 +127,13 @@ func (r *Row) Settled() bool { return r.Phase == PhaseCompleted || r.Phase == Ph
 // IsOpen reports whether the record is running or unknown. r can be nil.
 func (r *Row) IsOpen() bool { return r != nil && (r.Phase == PhaseRunning || r.Phase == PhaseUnknown) }
 
-// Due returns when the record must be expired, or 0 if it stays until someone settles it or its operation.
+// Due returns when the record must be expired, or 0 if it stays until someone settles or checks it, or settles its operation.
 func (r *Row) Due() int64 {
 	switch {
 	case r.extra().Step != nil:
 		return r.Extra.EndsAt
+	case r.IsKept():
+		return 0
 	case r.Phase == PhaseFree:
 		return max(r.LeaseUntil, r.extra().Asked.Until) + r.Retention
 	case r.Phase == PhaseCompleted:

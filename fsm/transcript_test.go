@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -222,6 +223,10 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		return fsm.ForgetCommand(onced.ForgetRequest{ID: id, Force: force, Who: who, Reason: reason}, token)
 	case "allow":
 		return fsm.AllowCommand(onced.AllowRequest{ID: id, Token: token, Who: who, Reason: reason})
+	case "check":
+		return fsm.CheckCommand(admin.CheckRequest{ID: id, Token: token, Who: who, Reason: reason})
+	case "keep":
+		return fsm.KeepCommand(id, token)
 	case "erase":
 		records := []*command.ID{{Tenant: id.Tenant, Scope: id.Scope, Key: []byte(id.Key)}}
 		return &command.Command{Kind: &command.Command_Erase{Erase: &command.Erase{Records: records}}}

@@ -37,6 +37,7 @@ type Table struct {
 	History    admin.History        // nil = no endpoints for it
 	Lookups    onced.Lookups        // nil = no endpoints for them
 	Guards     onced.Guards         // nil = no endpoint for it
+	Checker    admin.Checker        // nil = no endpoint for it
 	Remembered admin.Memory         // nil = no endpoints for them
 	Eraser     onced.Eraser         // nil = no endpoints for it
 	Transfer   admin.Transfer       // nil = no endpoints for imports and exports
@@ -118,7 +119,7 @@ const batchPath = "/v1/batch"
 // routes returns the endpoints that require authentication, by path.
 func (a *api) routes() map[string]methods {
 	scope, listParams := []string{"scope"}, []string{"all_tenants", "scope", "state", "prefix", "exact", "digest", "limit", "cursor"}
-	recordParams := []string{"unfinished", "label", "label_value", "account"}
+	recordParams := []string{"unfinished", "unconfirmed", "label", "label_value", "account"}
 	read, use, settle := tokens.MayReadKeys, tokens.MayUseKeys, tokens.MaySettleKeys
 	routes := map[string]methods{
 		keyPath: {
@@ -170,6 +171,9 @@ func (a *api) routes() map[string]methods {
 	}
 	if a.Guards != nil {
 		routes[keyPath+"/allow"] = methods{"POST": {name: "allow", keyed: true, right: settle, params: scope, serve: (*call).allow}}
+	}
+	if a.Checker != nil {
+		routes[keyPath+"/check"] = methods{"POST": {name: "check", keyed: true, right: settle, params: scope, serve: (*call).check}}
 	}
 	if a.Remembered != nil {
 		addRemembered(routes)

@@ -130,11 +130,12 @@ func config(k onced.Keeper) Config {
 	routes, _ := k.(routelist.RouteTable)
 	lookups, _ := k.(onced.Lookups)
 	guards, _ := k.(onced.Guards)
+	checker, _ := k.(admin.Checker)
 	eraser, _ := k.(onced.Eraser)
 	apiTokens, _ := k.(admin.APITokens)
 	memory, _ := k.(admin.Memory)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{IsHost: isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Remembered: memory, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{IsHost: isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Checker: checker, Remembered: memory, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
 }
 
 var (

@@ -32,7 +32,7 @@ var pageParts = []struct{ name, calls, rows, objects string }{
 	{name: "renew", calls: "renew"},
 	{name: "get", calls: "get"},
 	{name: "list", rows: "list search history"},
-	{name: "resolve", rows: "resolve forget allow"},
+	{name: "resolve", rows: "resolve forget allow check"},
 	{name: "batch", rows: "batch"},
 	{name: "errors", objects: "Problem"},
 	{name: "import", rows: "import export", objects: "Item"}, // People write files of items for onced import.

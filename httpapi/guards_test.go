@@ -16,6 +16,10 @@ func (s *scripted) Allow(ctx context.Context, r onced.AllowRequest) (onced.Recor
 	return s.record, s.ask(ctx, r)
 }
 
+func (s *scripted) Check(ctx context.Context, r admin.CheckRequest) (onced.Record, error) {
+	return s.record, s.ask(ctx, r)
+}
+
 func (s *scripted) FindRemembered(ctx context.Context, q admin.MemoryQuery) ([]admin.RememberedOperation, error) {
 	return []admin.RememberedOperation{{CompletedOn: 20_000, GuardDigest: "ab", Blocks: true}}, s.ask(ctx, q)
 }

@@ -203,6 +203,12 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 	if r.Unfinished, err = c.params.boolean("unfinished"); err != nil {
 		return err
 	}
+	if r.Unconfirmed, err = c.params.boolean("unconfirmed"); err != nil {
+		return err
+	}
+	if err := c.caller.require(tokens.MayReadDecisions); err != nil && r.Unconfirmed {
+		return err
+	}
 	if r.Digest, err = c.params.digest(); err != nil {
 		return err
 	}
@@ -221,6 +227,7 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 	if err != nil {
 		return err
 	}
+	page.Records = slices.DeleteFunc(page.Records, func(found onced.Record) bool { return r.Unconfirmed && !found.Unconfirmed })
 	page.Records = c.caller.visible(page.Records)
 	c.reply(http.StatusOK, "ok", wire.EncodeList(page))
 	return nil
@@ -350,7 +357,12 @@ func (c *call) listDecisions() error {
 	return nil
 }
 
-func (c *call) allow() error {
+func (c *call) allow() error { return c.mark("allow", c.Guards.Allow) }
+
+func (c *call) check() error { return c.mark("check", c.Checker.Check) }
+
+// mark serves an operator's call that changes a settled record. action is its name in the audit log.
+func (c *call) mark(action string, change func(context.Context, onced.AllowRequest) (onced.Record, error)) error {
 	data, err := c.requestBody()
 	if err != nil {
 		return err
@@ -362,8 +374,8 @@ func (c *call) allow() error {
 	ctx, cancel := c.operatorContext(r.Token == 0)
 	defer cancel()
 	r.Who = c.caller.Name
-	record, err := c.Guards.Allow(ctx, r)
-	c.auditKey("allow", err, r.Reason, false)
+	record, err := change(ctx, r)
+	c.auditKey(action, err, r.Reason, false)
 	return c.replyRecord(record, err)
 }
 

@@ -299,6 +299,31 @@ paths:
         '409': {$ref: '#/components/responses/AllowRefused'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/keys/{key}/check:
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    post:
+      operationId: check
+      tags: [operator]
+      summary: Mark an unconfirmed order as checked, which ends its alert and allows no payment (§3.19).
+      description: |
+        The record then blocks its order for one more retention period. The call is safe to repeat with the same reason, and
+        needs feature level 14. It is audited, and the cluster stores the change as a decision.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Allow'}
+            examples:
+              check: {value: {reason: the order has shipped, token: 1}}
+      responses:
+        '200': {$ref: '#/components/responses/Settled'}
+        '400': {$ref: '#/components/responses/BadKeyCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/CheckRefused'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}:
     parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
     get:
@@ -351,6 +376,7 @@ paths:
         - {name: label, in: query, description: The name of the label with `label_value`. The default is any label., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
         - {name: account, in: query, description: 'With `all_tenants`, only the tenants that a gateway or a middleware has derived from this account.', schema: {type: string, minLength: 1}, example: ann@example.com}
         - {name: unfinished, in: query, description: Only unfinished operations (§3.14)., schema: {type: boolean, default: false}, example: true}
+        - {name: unconfirmed, in: query, description: Only unconfirmed orders (§3.19). Requires the role `operator` or `support`., schema: {type: boolean, default: false}, example: true}
         - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. An unused key that has attempts is listed as `absent`. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
@@ -1335,6 +1361,10 @@ components:
       description: The record is not settled, has another token, or someone else has decided.
       x-codes: [request_in_progress, outcome_unknown, stale_token]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
+    CheckRefused:
+      description: The record is not unconfirmed, has another token, or someone else has decided.
+      x-codes: [stale_token]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     MarkerChanged:
       description: The application has set the key again.
       x-codes: [stale_token]
@@ -1811,6 +1841,7 @@ components:
         declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
         pays: {$ref: '#/components/schemas/OrderGuard', description: Present if the operation pays an order (§3.19).}
         order_status: {$ref: '#/components/schemas/OrderStatus'}
+        unconfirmed: {type: boolean, description: 'An operator still has to check the paid order (§3.19). From feature level 14, the record then has no `expires_at`.'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content (§3.17).}
@@ -1882,6 +1913,7 @@ components:
         declined: {type: boolean, description: 'The operation had no effect. Guards count a completed item unless it is `declined` or `allowed`, whatever its status.'}
         pays: {$ref: '#/components/schemas/OrderGuard', description: The order that the operation pays (§3.19).}
         order_status: {$ref: '#/components/schemas/OrderStatus', description: As in a record.}
+        checked: {type: boolean, description: 'An operator has checked the order. Otherwise, a completed record with the `order_status` `paid` is unconfirmed.'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         value: {type: string, description: Makes the item a value of the Redis port.}
         value_base64: {type: string, contentEncoding: base64, description: The same for a value that is not UTF-8.}
@@ -1972,7 +2004,7 @@ components:
       properties:
         at: {$ref: '#/components/schemas/Time', description: When the operator decided.}
         who: {type: string, description: The name of the operator's API token.}
-        action: {type: string, x-extensible-enum: [completed, released, deleted, allowed, erased, resumed], description: What the operator did.}
+        action: {type: string, x-extensible-enum: [completed, released, deleted, allowed, checked, erased, resumed], description: What the operator did.}
         reason: {type: string, description: The reason that the operator gave.}
         tenant: {type: string, description: 'Together, they identify the record.'}
         scope: {type: string, description: 'Together, they identify the record.'}
@@ -2044,6 +2076,7 @@ components:
         declined: {type: boolean}
         pays: {$ref: '#/components/schemas/OrderGuard'}
         order_status: {$ref: '#/components/schemas/OrderStatus'}
+        unconfirmed: {type: boolean}
         allowed: {type: boolean}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased_at: {$ref: '#/components/schemas/Time'}

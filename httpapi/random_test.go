@@ -82,6 +82,23 @@ func (w *walk) stepRequest() (method, path, body string) {
 	return "POST", "/v1/lookups", `{"name":"n","scope":"` + onced.StepScope + `"}`
 }
 
+// checkRequest imports an unconfirmed order, and returns a function like request.
+func (w *walk) checkRequest(t *testing.T, keeper *fsmtest.Keeper) func() (method, path, body string) {
+	paid := admin.Item{
+		ID: onced.ID{Tenant: DefaultTenant, Key: "a"}, State: onced.StateCompleted, Response: &onced.Response{Status: 409},
+		Subject: onced.ReserveRequest{Pays: &onced.Payment{Order: []string{"7"}}}.WithDefaults().Subject, OrderStatus: onced.OrderPaid,
+	}
+	if _, err := keeper.Import(t.Context(), admin.ImportRequest{Items: []admin.Item{paid}}); err != nil {
+		t.Fatal(err)
+	}
+	return func() (method, path, body string) {
+		if w.chance.IntN(2) == 0 {
+			return "GET", "/v1/keys?unconfirmed=true", ""
+		}
+		return "POST", "/v1/keys/" + w.one("a", "a", "b") + "/check", `{"reason":"r"` + w.one("", `,"token":99`) + "}"
+	}
+}
+
 // current returns the token of a key's record, or 1 if there is none.
 func (w *walk) current(key string) (token int) {
 	response := httptest.NewRecorder()
@@ -101,15 +118,19 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 	}
 	w := &walk{chance: rand.New(rand.NewPCG(1, 2)), now: at}
 	got := map[string]bool{}
-	for i := range 6_500 {
-		if i%5_000 == 0 || i == 6_000 { // The steps and the guards get an empty table.
-			keeper := fsmtest.NewKeeper(func() onced.Instant { return w.now })
+	var keeper *fsmtest.Keeper
+	for i := range 6_530 {
+		if i%5_000 == 0 || i == 6_000 || i == 6_500 { // The steps, the guards, and the checks get an empty table.
+			keeper = fsmtest.NewKeeper(func() onced.Instant { return w.now })
 			cfg := config(intake.LimitedKeeper(keeper, intake.LimitsConfig{MaxKeys: 2}))
 			cfg.Cluster, cfg.Lookups, cfg.Guards = fixed{status: admin.ClusterStatus{Role: "leader"}}, keeper, keeper
+			cfg.Checker = keeper
 			w.handler = New(cfg)
 		}
 		request := w.request
-		if i >= 6_000 {
+		if i >= 6_500 {
+			request = w.checkRequest(t, keeper)
+		} else if i >= 6_000 {
 			request = w.guardRequest
 		} else if i >= 5_000 {
 			request = w.stepRequest

@@ -27,6 +27,7 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"list", "GET", "/v1/keys", "", "client gateway operator support"},
 	{"answer", "POST", "/v1/keys/k/answer", `{"token":1,"outcome":"not_executed"}`, "client gateway operator"},
 	{"allow", "POST", "/v1/keys/k/allow", `{"reason":"r"}`, "operator"},
+	{"check", "POST", "/v1/keys/k/check", `{"reason":"r"}`, "operator"},
 	{"questions", "POST", "/v1/lookups", `{"name":"n"}`, "client gateway operator"},
 	{"search", "GET", "/v1/search?id=k", "", "client gateway operator support"},
 	{"batch", "POST", "/v1/batch", `{"operations":[{"op":"reserve","key":"k","fingerprint":"f"}]}`, "client gateway operator"},
@@ -130,6 +131,18 @@ func TestEveryRouteHasRoles(t *testing.T) {
 	}
 	if len(rows) > 0 {
 		t.Errorf("these rows have no endpoint: %v", rows)
+	}
+}
+
+func TestUnconfirmedOrdersAreForStaff(t *testing.T) {
+	for role, want := range map[tokens.Roles]int{
+		tokens.RoleOperator: 200, tokens.RoleSupport: 200, tokens.RoleGateway: 403, tokens.RoleClient: 403,
+	} {
+		ring := &keyring{t: t}
+		token := ring.add("acme", role, "")
+		if w := sendWith(New(newEverything(ring).Config), token, "GET", "/v1/keys?unconfirmed=true", ""); w.Code != want {
+			t.Errorf("%s: got %d %s, want %d", role, w.Code, w.Body, want)
+		}
 	}
 }
 

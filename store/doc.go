@@ -9,7 +9,6 @@
 //	address.json      where the node may run; see AddressRecord
 //	COMMITTED         the last entry that is known to be committed; see CommitMark
 //	<note>-<id>.json  the terms of compacted entries, the last purge, and whether the cluster has lost entries; see Note
-//	unconfirmed.json  the due times of unconfirmed orders; see unconfirmedNote
 //	kept-*.backup     a table that a snapshot has replaced without proof that it has the same keys
 //	CURRENT           the name of the current table
 //	table-<n>/        the key table (Pebble, without a write-ahead log)

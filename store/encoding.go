@@ -21,6 +21,8 @@ import (
 //	z day(4) name                                 the value of a stored.Memo; see memos.go
 //	r tenant 0 scope 0 key                        a row, or a pointer to it; see layout.go
 //	o tenant 0 scope 0 key                        empty; exists while the row is open, which means not settled
+//	u tenant 0 scope 0 key                        empty; exists while the row is a kept unconfirmed order
+//	c                                             empty; exists once a node has found that u lacks none; see unconfirmed.go
 //	d at(8) tenant 0 scope 0 key                  exists while the row is due at a time; the row, if r has a pointer
 //	b at(8) tenant 0 scope 0 key                  the response of that row, if it is detached
 //	d at(8) tenant 0 scope 0 key 0 owner          empty; exists while a canceled owner is due at a time
@@ -46,6 +48,8 @@ const (
 	spaceAPITokens    = 't'
 	spaceRow          = 'r'
 	spaceOpen         = 'o'
+	spaceKept         = 'u'
+	spaceKeepsAll     = 'c'
 	spaceDue          = 'd'
 	spaceResponse     = 'b'
 	spaceCancel       = 'x'
@@ -69,7 +73,7 @@ const (
 
 var metaKey, routesKey, atRestKey = []byte{spaceMeta}, []byte{spaceRoutes}, []byte{spaceAtRest}
 
-var apiTokensKey, memoryKey = []byte{spaceAPITokens}, []byte{spaceMemory}
+var apiTokensKey, memoryKey, keepsAllKey = []byte{spaceAPITokens}, []byte{spaceMemory}, []byte{spaceKeepsAll}
 
 func appendID(b []byte, id onced.ID) []byte {
 	b = append(append(b, id.Tenant...), 0)

@@ -209,7 +209,8 @@ func isOurs(name string) bool {
 	return isTable || slices.ContainsFunc([]string{
 		lockFile, identityFile, addressFile, currentFile, unfinishedFile, commitMarkFile, raftDir, snapshotsDir,
 		string(NoteTerms) + "-*.json", string(NoteLostEntries) + "-*.json", string(NoteLossReports) + "-*.json", "kept-*.backup",
-		string(NotePurged) + "-*.json", unconfirmedFile, "ballast-[0-9]",
+		string(NotePurged) + "-*.json", "ballast-[0-9]",
+		"unconfirmed.json", // Only release 1.3.0 writes it.
 	}, func(pattern string) bool {
 		ok, _ := filepath.Match(pattern, name)
 		return ok

@@ -19,7 +19,7 @@ import (
 // and leave in order, and Pebble rarely has to rewrite them. A large response has a key of its own, in the same order,
 // so that it expires without being read. Values of the Redis port are stored like rows.
 //
-// Everything else is stored in place, under its ID: open rows, small values, values that never expire, and all that was
+// Everything else is stored in place, under its ID: open rows, unconfirmed orders, small values, values that never expire, and all that was
 // written below layoutLevel. Such an item moves when it is next written, or expires where it is.
 
 // layoutLevel is the first feature level with pointers. Nodes of earlier releases could not read them in a snapshot.
@@ -144,7 +144,7 @@ func hasLargeResponse(r *fsm.Row) bool {
 	return r != nil && (r.Detached || len(r.Response) > maxInlineResponse)
 }
 
-// putRow writes a row, and updates the indexes of open rows, due rows, and labels.
+// putRow writes a row, and updates the indexes of open rows, kept rows, due rows, and labels.
 func (w *batchWriter) putRow(r *txRow) {
 	w.fail(checkID(r.id))
 	if r.id.Scope == fsm.GuardScope {
@@ -172,6 +172,7 @@ func (w *batchWriter) putRow(r *txRow) {
 		w.putStored(spaceRow, fsm.DueItem{ID: r.id}, was, is, encoded, point)
 	}
 	w.setListed(spaceOpen, r.id, r.old.IsOpen(), r.row.IsOpen())
+	w.setListed(spaceKept, r.id, r.old.IsKept(), r.row.IsKept())
 	w.putLabels(r.id, r.old.Labeled(), r.row.Labeled())
 }
 

@@ -25,6 +25,8 @@ type ListQuery struct {
 	Exact   bool     // Prefix is the whole key
 	After   onced.ID // the Next of the previous page; an empty Tenant for the first page
 	Open    bool     // only records that are not settled (running or unknown); this does not read the others
+	// Unconfirmed selects only unconfirmed orders. It reads the other records only while the index may lack older ones.
+	Unconfirmed bool
 	// LabelValue selects the records from the index of labels, which can also have other values; "" for all records.
 	LabelValue string
 	Account    string // only tenants for whose local name onced.IsTenantOf is true; "" for all
@@ -115,6 +117,8 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 		space = string(appendLabelPrefix(nil, q.LabelValue))
 	case q.Open:
 		space = string(spaceOpen)
+	case q.Unconfirmed && keepsAll(s):
+		space = string(spaceKept)
 	}
 	lower, upper := q.bounds(space)
 	iter, err := s.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
@@ -149,7 +153,8 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 		if err != nil {
 			return page, err
 		}
-		if row != nil && (q.Match == nil || q.Match(row)) {
+		selected := row != nil && (!q.Unconfirmed || row.IsUnconfirmed())
+		if selected && (q.Match == nil || q.Match(row)) {
 			page.Rows = append(page.Rows, ListRow{id, row})
 		}
 		ok = iter.Next()
@@ -246,7 +251,7 @@ func (q ListQuery) read(s *pebble.Snapshot, iter *pebble.Iterator, id onced.ID) 
 	switch {
 	case q.Markers:
 		return readMarker(s, id)
-	case q.LabelValue != "":
+	case q.LabelValue != "" || q.Unconfirmed:
 		return readRow(direct{s}, id)
 	case q.Open:
 		return readOpenRow(s, id)

@@ -296,7 +296,6 @@ func (m *mover) start(d *db, minBytes uint64) {
 			case <-ctx.Done():
 				return
 			case flushed := <-m.flushes:
-				d.unconfirmed.save()
 				for _, file := range waiting {
 					if file.Size >= minBytes && ctx.Err() == nil {
 						d.move(ctx, file)

@@ -239,6 +239,7 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 			err = decodeStored(d, fsm.DueItem{Value: key[0] == spaceValue}, value)
 		}
 	case spaceResponse: // It is verified with its row.
+	case spaceKeepsAll:
 	case spaceSession:
 		_, err = fsm.DecodeSession(value)
 	case spaceDecision, spaceDecisionByID:
@@ -250,7 +251,7 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 		if item, err = decodeDue(key); err == nil && len(value) > 0 {
 			err = decodeStored(d, item, value)
 		}
-	case spaceOpen:
+	case spaceOpen, spaceKept:
 		_, _, err = decodeID(key[1:])
 	case spaceLabel:
 		if isGuardKey(key) {
@@ -351,10 +352,6 @@ func (d *Dir) CreateCluster(c NewCluster) (Origin, error) {
 	index := d.table.Applied()
 	if index == 0 {
 		return Origin{}, errors.New("creating a cluster from this table: it is empty")
-	}
-	// The note can be ahead of the table, and the new cluster has other entries.
-	if err := d.files.RemoveAll(d.files.path(unconfirmedFile)); err != nil {
-		return Origin{}, fmt.Errorf("creating a cluster from this table: %w", err)
 	}
 	origin, err := d.table.changeCluster(c.ClusterID, c.Gap)
 	if err == nil {

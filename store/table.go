@@ -57,7 +57,7 @@ type db struct {
 	dueFloor int64
 
 	memoFilters memoFilters
-	unconfirmed unconfirmedIndex
+	older       olderOrders
 }
 
 // openDB opens or creates the database in a directory.
@@ -89,7 +89,6 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	}
 	clock.Store(state.meta.Clock)
 	d.openMemoFilters(state.meta.Memory, o.filterBytes())
-	d.unconfirmed.open(f, name, state.applied)
 	mover.start(d, o.memtableBytes/8)
 	return d, state, nil
 }
@@ -328,7 +327,6 @@ func (t *Table) write(w *batchWriter, state tableState) error {
 	if memory := state.meta.Memory; memory != t.Meta().Memory {
 		w.set(memoryKey, memory.Append(nil))
 	}
-	t.db.unconfirmed.applied.Store(state.applied)
 	if err := w.commit(t.db); err != nil {
 		return fmt.Errorf("writing the table: %w", err)
 	}
@@ -371,7 +369,6 @@ func (t *Table) close() error {
 	if err := t.db.Close(); err != nil {
 		errs = append(errs, fmt.Errorf("closing the table: %w", err))
 	}
-	t.db.unconfirmed.save()
 	return errors.Join(errs...)
 }
 

@@ -242,7 +242,6 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 	w.dueFloor, w.pointers = d.dueFloor, tx.meta.FeatureLevel() >= layoutLevel
 	for _, r := range tx.putRows {
 		w.putRow(r)
-		d.unconfirmed.update(r.id, r.old, r.row)
 	}
 	for _, c := range tx.putCancels {
 		w.putCancel(c)

@@ -357,23 +357,12 @@ func (r *statusReport) printByRoute(w io.Writer, title string, count func(admin.
 	fmt.Fprintf(w, "\n%s The numbers can be 10 seconds old. To list them:\n\n  onced keys list %s --all-tenants\n", meaning, filter)
 }
 
-// printUnconfirmedOrders prints the latest unconfirmed orders. They leave the first line alone, because scripts wait for it, and
-// an operator cannot end the warning.
+// printUnconfirmedOrders points to the list of unconfirmed orders. They leave the first line alone, because scripts wait for it.
 func (r *statusReport) printUnconfirmedOrders(w io.Writer) {
-	orders := r.UnconfirmedOrders
-	if orders.Count == 0 {
-		return
-	}
-	fmt.Fprintf(w, "\nwarning: %s unconfirmed; see docs/troubleshooting.md#an-order-is-unconfirmed\nIn each case, %s.\n",
-		english.Plural(orders.Count, "order is", "orders are"), admin.UnconfirmedAdvice)
-	t := cli.NewTable(w)
-	for _, o := range orders.Latest {
-		fmt.Fprintf(t, "  %s ago\t%s\tonced keys list --tenant=%s --digest=%s\n", cli.FormatDuration(time.Since(o.Since.Time())),
-			cmp.Or(cli.Printable(o.Route), "-"), cli.Printable(o.Tenant), cli.Printable(o.KeyDigest))
-	}
-	t.Flush()
-	if len(orders.Latest) > 0 {
-		fmt.Fprintln(w, "Each command shows a key, and onced keys get shows its order.")
+	if n := r.UnconfirmedOrders.Count; n > 0 {
+		fmt.Fprintf(w, "\nwarning: %s unconfirmed; see docs/troubleshooting.md#an-order-is-unconfirmed\n"+
+			"To list the orders, and to mark them as checked afterward:\n\n"+
+			"  onced keys list --unconfirmed\n  onced keys check --reason TEXT\n", english.Plural(n, "order is", "orders are"))
 	}
 }
 

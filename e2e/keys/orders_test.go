@@ -51,13 +51,12 @@ func TestGetOrder(t *testing.T) {
 	o.Fail("also the number of an order", "keys", "get", "4")
 
 	o.Want(onced.CodeGuardDone, o.Answered(rig.Paying("acme", "new", "3"), onced.OrderPaid))
-	rig.AwaitStatus(t, rig.ExitDone, "onced keys list --tenant=acme --digest="+unproven.Digest(), "--nodes", api)
-	rig.WantText(t, o.Run("keys", "list", "--tenant=acme", "--digest="+unproven.Digest()), "unproven")
+	rig.AwaitStatus(t, rig.ExitDone, "onced keys list --unconfirmed", "--nodes", api)
 	got := o.Run("keys", "get", "3")
 	rig.WantText(t, got, "check the order in your service")
 	rig.WantFields(t, got, "payment the lookup said that the order is paid\nnext a retry gets guard_already_done")
 	got += o.Run("keys", "get", "3", "--output=json") + o.Run("import", "jsonl", "--dry-run", rig.WriteFile(t, o.Run("export", "-")))
-	rig.WantText(t, got, "order paid, kept until")
+	rig.WantText(t, got, "order paid, kept until an operator checks it")
 	for _, wrong := range []string{"status 409", `"status":409`, "found by a lookup", "one_at_a_time"} {
 		if strings.Contains(got, wrong) {
 			t.Errorf("got %q in\n%s", wrong, got)

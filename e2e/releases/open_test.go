@@ -144,6 +144,7 @@ func (o *opened) check() {
 	}
 	if o.release.since(level10) {
 		o.checkOperations()
+		o.checkUnconfirmed()
 	}
 	o.checkNoDifference()
 }
@@ -175,6 +176,7 @@ func (o *opened) checkChecksums() {
 // checkRecords checks that every node has the records of the report, and no others.
 func (o *opened) checkRecords() {
 	for _, old := range o.Records {
+		expectKept(old)
 		for i, n := range o.nodes {
 			var rec any
 			got := o.sendTo(n.api, o.get(old))
@@ -218,7 +220,7 @@ func (o *opened) checkExport() {
 				delete(route.(object), "gap")
 			}
 		}
-		if !contains(got[i], want[i]) {
+		if expectKept(want[i]); !contains(got[i], want[i]) {
 			o.Errorf("the export has\n%.1000s\nwant\n%.1000s", encode(got[i]), encode(want[i]))
 		}
 	}

@@ -210,3 +210,26 @@ func (o *opened) checkOperations() {
 		o.Errorf("the steps %q have run, want %q", got, want)
 	}
 }
+
+// expectKept removes the expiration from a record or an item that is an unconfirmed order.
+func expectKept(old object) {
+	if old["order_status"] == "paid" && old["declined"] == nil {
+		delete(old, "expires_at")
+		delete(old, "tombstone_until")
+	}
+}
+
+// checkUnconfirmed verifies that the order which the answer paid has settled no longer expires, and marks it as checked.
+func (o *opened) checkUnconfirmed() {
+	list := func() string { return o.operate("keys", "list", "--unconfirmed", "--output=json") }
+	eventually(o.T, func() error {
+		if got := list(); !strings.Contains(got, "settled") || strings.Contains(got, `"expires_at"`) {
+			return fmt.Errorf("the unconfirmed orders are %s", got)
+		}
+		return nil
+	})
+	o.operate("keys", "check", "--reason=shipped", "--yes")
+	if got := list(); strings.Contains(got, "settled") {
+		o.Errorf("after the check, the unconfirmed orders are %s", got)
+	}
+}

@@ -164,6 +164,14 @@ func (k *Keeper) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record,
 	return k.write(ctx, r.ID, r.Validate(), fsm.AllowCommand(r))
 }
 
+// Check implements admin.Checker.
+func (k *Keeper) Check(ctx context.Context, r admin.CheckRequest) (onced.Record, error) {
+	if r.Token == 0 {
+		r.Token = k.currentToken(r.ID)
+	}
+	return k.write(ctx, r.ID, r.Validate(), fsm.CheckCommand(r))
+}
+
 // write applies c unless the request is invalid.
 func (k *Keeper) write(ctx context.Context, id onced.ID, invalid error, c *command.Command) (onced.Record, error) {
 	if invalid != nil {
@@ -246,6 +254,9 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 		rec := fsm.RecordOf(id, k.table.rows[id], int64(k.now()))
 		if rec.State == onced.StateAbsent || r.State != onced.StateAbsent && r.State != rec.State || r.Unfinished && !rec.Unfinished ||
 			r.LabelValue != "" && !rec.Subject.HasLabel(r.Label, r.LabelValue) || r.Account != "" && !onced.IsTenantOf(id.Tenant, r.Account) {
+			continue
+		}
+		if r.Unconfirmed && !rec.Unconfirmed {
 			continue
 		}
 		if len(page.Records) == r.Limit {

@@ -89,7 +89,7 @@ type UnknownGroup struct {
 }
 
 // UnconfirmedOrders describes the interrupted attempts that the answer OrderPaid has completed. Their orders are paid, but the
-// rest of their handlers may not have run. An attempt counts until its record expires or is erased, its holder stores
+// rest of their handlers may not have run. An attempt counts until an operator checks or erases it, its holder stores
 // the real response, or the answer OrderFailed frees its order.
 type UnconfirmedOrders struct {
 	Count  int                `json:"count"`

@@ -63,7 +63,7 @@ func Disagreement(answer onced.OrderStatus) string {
 
 // UnconfirmedAdvice says what to do about one of admin.UnconfirmedOrders.
 const UnconfirmedAdvice = "the order is paid, but the rest of its handler may not have run: check the order in your service, " +
-	"and complete or refund it there; do not delete the key or allow another payment"
+	"complete or refund it there, and run onced keys check; do not delete the key or allow another payment"
 
 const (
 	pause     = 10 * time.Minute // without a key, after which a new group begins

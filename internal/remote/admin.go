@@ -40,6 +40,19 @@ func (c *Client) ListDecisions(ctx context.Context, r admin.ListDecisionsRequest
 	return doAndDecode(ctx, c, q, wire.DecodeDecisions)
 }
 
+var _ admin.Checker = (*Client)(nil)
+
+// Check implements admin.Checker. It needs the role operator.
+func (c *Client) Check(ctx context.Context, r admin.CheckRequest) (onced.Record, error) {
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	if err != nil {
+		return onced.Record{}, err
+	}
+	q := newPost(id, "check", wire.EncodeAllow(r))
+	q.op = "" // Batches do not have this call.
+	return c.doRecord(ctx, q)
+}
+
 var _ onced.Eraser = (*Client)(nil)
 
 // Erase implements onced.Eraser. It needs the role operator.

@@ -57,6 +57,7 @@ type recordDetails struct {
 	ErasedAt          onced.Instant     `json:"erased_at,omitzero"`
 	ErasedLabels      labels            `json:"erased_labels,omitzero"`
 	OrderStatus       onced.OrderStatus `json:"order_status,omitzero"`
+	Unconfirmed       bool              `json:"unconfirmed,omitzero"`
 	TombstoneUntil    onced.Instant     `json:"tombstone_until,omitzero"`
 }
 
@@ -71,7 +72,8 @@ func newRecord(r onced.Record) *recordBody {
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
-			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject), r.OrderStatus, 0}
+			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject),
+			r.OrderStatus, r.Unconfirmed, 0}
 		if r.ExpiresAt != 0 && r.Tombstone > 0 {
 			b.Details.TombstoneUntil = min(r.ExpiresAt.Add(r.Tombstone), admin.MaxInstant)
 		}
@@ -97,6 +99,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.CompletedAt, r.ExpiresAt, r.ErasedAt, r.OrderStatus = d.CompletedAt, d.ExpiresAt, d.ErasedAt, d.OrderStatus
 	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Operation, d.Attempts
 	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.withErased(d.ErasedLabels), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
+	r.Unconfirmed = d.Unconfirmed
 	r.Tombstone = max(d.TombstoneUntil, d.ExpiresAt).Sub(d.ExpiresAt)
 	var err error
 	r.Response, err = d.Response.response()

@@ -127,7 +127,7 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Imported, want.GapQuietAt, want.RouteDigest = true, at+3, "d"
 	want.Lookup, want.Step = &onced.Lookup{Name: "n", Account: "a", ByAccount: true}, &onced.Step{Name: "n", Key: "k", Scope: "s"}
 	want.Operation = &onced.Progress{Name: "n", ResumeAt: at, Stopped: onced.StoppedByAge}
-	want.Steps, want.Unfinished = []string{"a", "b"}, true
+	want.Steps, want.Unfinished, want.Unconfirmed = []string{"a", "b"}, true, true
 	want.Attempts = []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: at, UnknownAt: at + 1, UnknownReason: "r", Outcome: "executed", SettledBy: "lookup", SettledAt: at + 2}}
 	want.Subject = &onced.Subject{
 		Labels:  map[string]string{"order": "7", "user": "é"},

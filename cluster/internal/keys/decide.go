@@ -51,7 +51,7 @@ func (k *Calls) decide(ctx context.Context, id onced.ID, token onced.Token, c *c
 
 // overtaken are the outcomes that another operator's decision can explain.
 var overtaken = []fsm.Outcome{
-	fsm.OutcomeDone, fsm.OutcomeKeyNotFound, fsm.OutcomeStaleToken, fsm.OutcomeAlreadyCompleted,
+	fsm.OutcomeDone, fsm.OutcomeKeyNotFound, fsm.OutcomeStaleToken, fsm.OutcomeAlreadyCompleted, fsm.OutcomeNotUnconfirmed,
 }
 
 // findDecision returns a decision about a key since the attempt with a token began, or nil. It prefers one that equals own,

@@ -21,9 +21,8 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
-	found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
-	mayBeRepeated := r.Token != 0 && onced.CodeOf(err) == onced.CodeKeyNotFound
-	if err != nil && !mayBeRepeated {
+	found, err := k.findToChange(ctx, r.ID, r.Token)
+	if err != nil {
 		return onced.Record{}, err
 	}
 	r.Token = cmp.Or(r.Token, found.Token)
@@ -38,6 +37,15 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 			"for a decline, add the header Onced-Outcome: declined; nothing was changed")
 	}
 	return k.decide(ctx, r.ID, r.Token, c)
+}
+
+// findToChange returns the record of a key. With a token, it can be absent, because the call may be a repetition.
+func (k *Calls) findToChange(ctx context.Context, id onced.ID, token onced.Token) (onced.Record, error) {
+	found, err := k.Get(ctx, onced.GetRequest{ID: id})
+	if token != 0 && onced.CodeOf(err) == onced.CodeKeyNotFound {
+		return found, nil
+	}
+	return found, err
 }
 
 // isFunction reports whether a record belongs to a named operation, a step, or a call of once. The clients compute the

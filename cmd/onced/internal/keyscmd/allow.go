@@ -38,7 +38,7 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 	case err != nil:
 		return err
 	case strings.TrimSpace(c.Reason) == "":
-		return cli.Refuse(errors.New("--reason: the text must not be empty"))
+		return errNoReason
 	case (c.Key == nil) == (c.Label == ""):
 		return cli.Refuse(errors.New("set either KEY or --label"))
 	case c.Key != nil && c.Guard != "":

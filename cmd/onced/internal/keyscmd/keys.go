@@ -25,6 +25,7 @@ type Command struct {
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
 	Resume  keysResume  `cmd:"" help:"Continue named operations that wait for an operator."`
+	Check   keysCheck   `cmd:"" help:"Mark unconfirmed orders as checked, after you have completed or refunded them in your service."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
 	Erase   keysErase   `cmd:"" help:"Remove the stored content of a key, a label, or a tenant from all nodes. Retries still do not run."`
 	Forget  keysForget  `cmd:"" help:"Delete a record, and what is remembered of its key, so that the key can be used again. It then no longer blocks other keys either. To remove a customer's data, use erase."`
@@ -200,6 +201,8 @@ func (c *keysForget) Run(a *cli.App, parsed *kong.Context) error {
 	})
 }
 
+var errNoReason = cli.Refuse(errors.New("--reason: the flag is required, and its text must not be empty"))
+
 func checkReason(reason string) error {
 	if len(reason) > onced.MaxReason {
 		return cli.Refuse(fmt.Errorf("--reason: the text is %d bytes long; use at most %d", len(reason), onced.MaxReason))
@@ -220,17 +223,18 @@ func suggestFlag(err error) error {
 
 type keysList struct {
 	cli.ClusterFlags
-	AllTenants bool    `help:"List the records of all tenants."`
-	State      string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
-	Unfinished bool    `help:"Only interrupted operations that have steps or a name."`
-	Label      string  `placeholder:"[NAME=]VALUE" help:"Only operations with this label, such as order=A-1042, in the order of time. Without --tenant, it searches all tenants. For a value with an equals sign and any name, use =VALUE."`
-	Account    string  `env:"-" placeholder:"NAME" help:"Only keys of the tenants that are derived from this account, in the order of time."` // ONCED_ACCOUNT is for imports.
-	Prefix     string  `placeholder:"TEXT" help:"Only keys that begin with this text."`
-	Digest     string  `placeholder:"DIGEST" help:"Only the key with this key_digest from a log line."`
-	Scope      *string `placeholder:"NAME" help:"Only keys in this scope. For the default scope, use --scope= with no name. For onced's own records, use --scope=onced:gateway."`
-	Limit      int     `default:"100" placeholder:"N" help:"Number of records, 1 to 1000. With --all, the number for each request (${default})."`
-	All        bool    `help:"List all records."`
-	Cursor     string  `placeholder:"CURSOR" help:"Continue an earlier list."`
+	AllTenants  bool    `help:"List the records of all tenants."`
+	State       string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
+	Unfinished  bool    `help:"Only interrupted operations that have steps or a name."`
+	Unconfirmed bool    `help:"List all paid orders that an operator still has to check. Without --tenant, it searches all tenants."`
+	Label       string  `placeholder:"[NAME=]VALUE" help:"Only operations with this label, such as order=A-1042, in the order of time. Without --tenant, it searches all tenants. For a value with an equals sign and any name, use =VALUE."`
+	Account     string  `env:"-" placeholder:"NAME" help:"Only keys of the tenants that are derived from this account, in the order of time."` // ONCED_ACCOUNT is for imports.
+	Prefix      string  `placeholder:"TEXT" help:"Only keys that begin with this text."`
+	Digest      string  `placeholder:"DIGEST" help:"Only the key with this key_digest from a log line."`
+	Scope       *string `placeholder:"NAME" help:"Only keys in this scope. For the default scope, use --scope= with no name. For onced's own records, use --scope=onced:gateway."`
+	Limit       int     `default:"100" placeholder:"N" help:"Number of records, 1 to 1000. With --all, the number for each request (${default})."`
+	All         bool    `help:"List all records."`
+	Cursor      string  `placeholder:"CURSOR" help:"Continue an earlier list."`
 
 	Group groupFlag `placeholder:"ID" help:"List all keys of this group from onced status."`
 }
@@ -263,13 +267,16 @@ func (c *keysList) Run(a *cli.App, parsed *kong.Context) error {
 		return err
 	}
 	if c.Group != (groupFlag{}) {
-		if c.Label != "" || c.Account != "" || cmp.Or(c.State, "unknown") != "unknown" {
-			return cli.Refuse(errors.New("--group: not allowed with --label, --account, or a state other than unknown"))
+		if c.Label != "" || c.Account != "" || c.Unconfirmed || cmp.Or(c.State, "unknown") != "unknown" {
+			return cli.Refuse(errors.New("--group: not allowed with --label, --account, --unconfirmed, or a state other than unknown"))
 		}
 		r.State = onced.StateUnknown
 		c.All = true
 	}
-	if c.Label != "" || c.Account != "" {
+	if c.Unconfirmed {
+		r.Unconfirmed, c.All = true, true
+	}
+	if c.Label != "" || c.Account != "" || c.Unconfirmed {
 		return c.listOperations(a, parsed, r)
 	}
 	list := recordList{w: a.Stdout, json: c.JSON(), tenants: c.AllTenants, oneState: r.State != onced.StateAbsent}

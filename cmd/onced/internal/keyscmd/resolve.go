@@ -74,7 +74,7 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 		return err
 	}
 	if strings.TrimSpace(c.Reason) == "" {
-		return cli.Refuse(errors.New("--reason: the text must not be empty"))
+		return errNoReason
 	}
 	response, err := c.response()
 	if err != nil {

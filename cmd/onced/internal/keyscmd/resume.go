@@ -34,7 +34,7 @@ func (c *keysResume) Run(a *cli.App, parsed *kong.Context) error {
 	case err != nil:
 		return err
 	case strings.TrimSpace(c.Reason) == "" && !c.DryRun:
-		return cli.Refuse(errors.New("--reason: the flag is required, and its text must not be empty"))
+		return errNoReason
 	case c.Key == nil:
 		return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error { return c.resumeMany(ctx, a, k) })
 	case c.AllTenants || c.Route != "":

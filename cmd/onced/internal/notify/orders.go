@@ -59,7 +59,7 @@ func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error
 	return n.reportOnce(ctx, r, id, kindBlocked, r.CreatedAt, admin.Disagreement(r.OrderStatus))
 }
 
-// reportUnconfirmed goes once through the unconfirmed orders. It does not wait for After, because their records can expire.
+// reportUnconfirmed goes once through the unconfirmed orders. It does not wait for After, because they rarely end by themselves.
 func (n *Notifier) reportUnconfirmed(ctx context.Context) error {
 	list := func(context.Context, onced.ListRequest) (onced.ListResult, error) {
 		records, err := n.Node.UnconfirmedOrders()

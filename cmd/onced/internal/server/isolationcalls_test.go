@@ -65,6 +65,7 @@ func closedEndpoints(other *serviceData) map[string][]apiRequest {
 	remove := func(path string) []apiRequest { return []apiRequest{{method: "DELETE", path: path}} }
 	endpoints := map[string][]apiRequest{
 		"POST /v1/keys/{key}/resolve":     {postRequest("/v1/keys/unknown/resolve", `{"outcome":"released","reason":"test"}`)},
+		"POST /v1/keys/{key}/check":       {postRequest("/v1/keys/done/check", `{"reason":"test"}`)},
 		"POST /v1/keys/{key}/allow":       {postRequest("/v1/keys/done/allow", `{"reason":"test"}`)},
 		"DELETE /v1/keys/{key}":           remove("/v1/keys/done?reason=test"),
 		"DELETE /v1/remembered":           remove("/v1/remembered?all_tenants=true&reason=test&label_value=old-" + other.mark),

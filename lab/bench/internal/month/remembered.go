@@ -348,7 +348,7 @@ func (m *rememberedRun) warmUp(ctx context.Context, until time.Time, nodes ...*n
 const (
 	buildMemoFilters = "buildMemoFilters"
 	buildKeyFilter   = "rebuildFilter"
-	searchOrders     = "scanUnconfirmed" // reads all rows, but only at the first start of a copy
+	searchOrders     = "scanUnconfirmed" // reads all rows, but only until the table has an index for them
 )
 
 // awaitWork waits until no goroutine of the node is in one of the functions. The node must have had a write.
