@@ -30,6 +30,7 @@ import (
 //
 //   - [onced.Keeper]: Reserve, Complete, Renew, Release, Get, List, Resolve, and Forget
 //   - [onced.Guards]: Allow
+//   - [admin.Checker]: Check
 //   - [admin.Memory]: FindRemembered and AllowRemembered
 //   - [onced.Lookups]: Questions and Answer
 //   - [admin.History]: KeyHistory and ListDecisions

@@ -36,6 +36,7 @@ func (x executor) putGuarded(id onced.ID, old, row *Row, known guardSet) error {
 	if err := x.keepErased(id, old, row); err != nil {
 		return err
 	}
+	x.keepUnconfirmed(old, row)
 	if err := x.remember(id, old); err != nil {
 		return err
 	}

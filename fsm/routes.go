@@ -330,7 +330,9 @@ func (x executor) keepLive(row *Row) {
 		return
 	}
 	end := max(row.LeaseUntil, row.Due())
-	if row.Settled() {
+	if row.IsKept() { // Otherwise, its route could never change again.
+		end = row.CompletedAt + row.Retention + row.Tombstone
+	} else if row.Settled() {
 		end = row.ExpiresAt() + row.Tombstone
 	}
 	meta := x.Meta()

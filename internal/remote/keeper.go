@@ -171,6 +171,9 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	if r.Unfinished {
 		query.Set("unfinished", "true")
 	}
+	if r.Unconfirmed {
+		query.Set("unconfirmed", "true")
+	}
 	for name, value := range map[string]string{
 		"prefix": r.Prefix, "digest": r.Digest, "label": r.Label, "label_value": r.LabelValue, "account": r.Account,
 	} {

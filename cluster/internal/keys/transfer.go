@@ -26,7 +26,7 @@ func (k *Calls) Import(ctx context.Context, r admin.ImportRequest) ([]admin.Impo
 	if err := k.node.CheckIntake(); err != nil && slices.ContainsFunc(r.Items, isUsers) {
 		return nil, err
 	}
-	if err := k.checkMemoLevel(ctx, r.Items); err != nil {
+	if err := k.checkImportLevel(ctx, r.Items); err != nil {
 		return nil, err
 	}
 	var outcomes []admin.ImportOutcome
@@ -51,9 +51,12 @@ func (k *Calls) Import(ctx context.Context, r admin.ImportRequest) ([]admin.Impo
 
 func hasMemos(item admin.Item) bool { return admin.IsMemoID(item.ID) }
 
-// checkMemoLevel refuses memos while the table would store them as records, which would refuse no retry.
-func (k *Calls) checkMemoLevel(ctx context.Context, items []admin.Item) error {
-	if !slices.ContainsFunc(items, hasMemos) {
+// checkImportLevel refuses memos while the table would store them as records, which would refuse no retry. It also refuses
+// checked orders while some nodes would not know them.
+func (k *Calls) checkImportLevel(ctx context.Context, items []admin.Item) error {
+	memos := slices.ContainsFunc(items, hasMemos)
+	checks := slices.ContainsFunc(items, func(i admin.Item) bool { return i.Checked })
+	if !memos && !checks {
 		return nil
 	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
@@ -61,7 +64,10 @@ func (k *Calls) checkMemoLevel(ctx context.Context, items []admin.Item) error {
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
 		return Unavailable(fmt.Errorf("importing: %w", err))
 	}
-	if k.table.Meta().Memory == nil {
+	if checks && k.table.Meta().FeatureLevel() < fsm.UnconfirmedLevel {
+		return errNoChecks
+	}
+	if memos && k.table.Meta().Memory == nil {
 		return onced.Problemf(onced.CodeInvalidRequest, "remembered keys need feature level %d; start and upgrade all nodes first", admin.MemoryLevel)
 	}
 	return nil

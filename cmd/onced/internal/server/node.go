@@ -49,6 +49,7 @@ type node interface {
 	admin.History
 	onced.Lookups
 	onced.Guards
+	admin.Checker
 	admin.Memory
 	onced.Eraser
 	admin.Transfer
@@ -260,6 +261,7 @@ func (s *nodeServer) openHandlers() error {
 			Lookups:          s.node,
 			Eraser:           s.node,
 			Guards:           s.node,
+			Checker:          s.node,
 			Remembered:       s.node,
 			Routes:           s.node.Routes(),
 			Tokens:           s.clusterTokens(),

@@ -462,6 +462,9 @@ func describeItem(item admin.Item) string {
 	case admin.IsMemoID(item.ID):
 		return fmt.Sprintf("hashes of remembered keys, kept %s: retries get key_expired, and do not run", kept)
 	case item.OrderStatus == onced.OrderPaid && item.State == onced.StateCompleted:
+		if !item.Checked && !item.Declined && !item.Erased {
+			kept = "until an operator checks it"
+		}
 		return fmt.Sprintf("order paid, kept %s: retries get guard_already_done, and do not run", kept)
 	case item.Erased && item.State == onced.StateCompleted:
 		return fmt.Sprintf("erased, kept %s: retries get an error, and do not run", kept)
