@@ -38,7 +38,8 @@ type Keeper interface {
 	Renew(ctx context.Context, r RenewRequest) (Record, error)
 
 	// Resolve settles an unknown record on behalf of an operator (spec §5.9). After a release, the state of
-	// the returned record is StateAbsent.
+	// the returned record is StateAbsent, unless the call is a repetition and the key has been used again.
+	// If someone else has decided first, the problem says who (spec §3.9).
 	//
 	// Problems: CodeKeyNotFound, CodeRequestInProgress, CodeAlreadyCompleted, and CodeStaleToken.
 	Resolve(ctx context.Context, r ResolveRequest) (Record, error)
@@ -155,20 +156,21 @@ type GetRequest struct {
 
 // ListRequest contains the arguments of Keeper.List.
 type ListRequest struct {
-	Tenant     string
-	AllTenants bool    // list the records of every tenant; Tenant must be ""
-	OfService  string  // for an operator: only the tenants of this private service, or of DefaultService; "" = all
-	Scope      *string // nil = all scopes
-	State      State   // StateAbsent = all states
-	Unfinished bool    // only records that are Unfinished
-	Prefix     string  // of the key
-	Exact      bool    // Prefix is the whole key
-	Digest     string  // only the record with this ID.Digest; "" = all records
-	LabelValue string  // only records that have a label with this value; "" = all records
-	Label      string  // the name of that label; "" = any
-	Account    string  // only the tenants of this account; "" = all
-	Limit      int     // 0 = DefaultListLimit
-	Cursor     string  // the previous page's NextCursor
+	Tenant      string
+	AllTenants  bool    // list the records of every tenant; Tenant must be ""
+	OfService   string  // for an operator: only the tenants of this private service, or of DefaultService; "" = all
+	Scope       *string // nil = all scopes
+	State       State   // StateAbsent = all states
+	Unfinished  bool    // only records that are Unfinished
+	Unconfirmed bool    // only records that are Unconfirmed
+	Prefix      string  // of the key
+	Exact       bool    // Prefix is the whole key
+	Digest      string  // only the record with this ID.Digest; "" = all records
+	LabelValue  string  // only records that have a label with this value; "" = all records
+	Label       string  // the name of that label; "" = any
+	Account     string  // only the tenants of this account; "" = all
+	Limit       int     // 0 = DefaultListLimit
+	Cursor      string  // the previous page's NextCursor
 }
 
 // ListResult is one page of records.

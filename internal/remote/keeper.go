@@ -107,7 +107,7 @@ func (c *Client) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Rec
 		return onced.Record{}, err
 	}
 	q := newPost(id, "resolve", wire.EncodeResolve(r))
-	q.once, q.op = true, ""
+	q.once, q.op = r.Token == 0, "" // Without a token, a second try could settle a later attempt.
 	return c.doRecord(ctx, q)
 }
 
@@ -170,6 +170,9 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	}
 	if r.Unfinished {
 		query.Set("unfinished", "true")
+	}
+	if r.Unconfirmed {
+		query.Set("unconfirmed", "true")
 	}
 	for name, value := range map[string]string{
 		"prefix": r.Prefix, "digest": r.Digest, "label": r.Label, "label_value": r.LabelValue, "account": r.Account,

@@ -34,7 +34,7 @@ func (c *keysResume) Run(a *cli.App, parsed *kong.Context) error {
 	case err != nil:
 		return err
 	case strings.TrimSpace(c.Reason) == "" && !c.DryRun:
-		return cli.Refuse(errors.New("--reason: the flag is required, and its text must not be empty"))
+		return errNoReason
 	case c.Key == nil:
 		return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error { return c.resumeMany(ctx, a, k) })
 	case c.AllTenants || c.Route != "":
@@ -69,7 +69,7 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 		return err
 	}
 	if r, err = k.Resolve(ctx, onced.ResolveRequest{ID: id, Token: r.Token, Resume: true, Reason: c.Reason}); err != nil {
-		return err
+		return explainLost(err)
 	}
 	history, _ := fullHistory(ctx, k, id) // Without it, only the states of the steps are missing.
 	return printRecord(a, &c.ClusterFlags, r, history)
