@@ -52,7 +52,7 @@ func TestLifeOfOrder(t *testing.T) {
 	b.click(".unconfirmed a", "shop/A-1042")
 	b.waitText(".answer", "check the order in your service")
 	b.lookUp("shop/A-1042")
-	b.waitTexts("td[data-label=Result]", "payment failed (200)", "order paid\nblocks new keys")
+	b.waitTexts("td[data-label=Result]", "payment failed (200)", "order paid\nunconfirmed\nblocks new keys")
 	b.click("tbody a", "second-card")
 	b.waitTexts("h1", "The lookup said that the order is paid")
 	b.waitText(".standing", "or when the lookup says failed. After that, the lookup alone decides.")

@@ -8,7 +8,7 @@ import {element} from './dom.js';
  *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean, pays?: {label: string, name: string, proof?: boolean},
  *   step?: object, completed_at?: string, expires_at?: string, tombstone_until?: string, may_run_until?: string,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
- *   route?: string, request?: string, created_at?: string, result?: string, response_status?: number,
+ *   route?: string, request?: string, created_at?: string, result?: string, unconfirmed?: boolean, response_status?: number,
  *   earlier_attempts?: import('./story.js').Sentence[]}} Operation
  */
 

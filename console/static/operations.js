@@ -103,7 +103,8 @@ function outcomeView(record) {
   const {response_status, blocks, allowed, would_refuse, earlier_attempts = []} = record;
   const notes = [
     ...earlier_attempts.map(sentenceView),
-    blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused', record.erased_at && 'erased',
+    record.unconfirmed && 'unconfirmed', blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused',
+    record.erased_at && 'erased',
   ];
   return element('span', {}, resultView(record), response_status && ` (${response_status})`,
     notes.map(note => note && element('small', {class: 'line'}, note)));

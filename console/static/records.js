@@ -18,7 +18,10 @@ export function isInternal({scope}) { return scope === 'onced:gateway'; }
 // operation runs. Markers have no page.
 export function isMarker({scope}) { return scope.startsWith('onced:redis:'); }
 
-const actions = {completed: 'Marked as completed', released: 'Released', resumed: 'Resumed', erased: 'Erased', deleted: 'Deleted', allowed: 'Another operation allowed'};
+const actions = {
+  completed: 'Marked as completed', released: 'Released', resumed: 'Resumed', erased: 'Erased', deleted: 'Deleted',
+  allowed: 'Another operation allowed', checked: 'Marked as checked',
+};
 
 // decisionTitle returns what an operator decided about a key, such as "Released by alice".
 export function decisionTitle({action, who}) { return `${actions[action]} by ${who}`; }

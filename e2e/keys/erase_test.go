@@ -40,13 +40,13 @@ func TestEraseByLabel(t *testing.T) {
 		}
 	}
 	shown := rig.RunOK(t, o.API, "keys", "get", "paid", "--tenant", "acme")
-	rig.WantFields(t, shown, "label order=(erased)\nblocks new keys for order=(erased)\nerased 20\ndecision erased by\nresponse status 201, headers and body erased")
+	rig.WantFields(t, shown, "label order=(erased)\nblock It blocks new keys for order (erased).\nerased 20\ndecision erased by\nresponse status 201, headers and body erased")
 	if shown += rig.RunOK(t, o.API, "keys", "get", "paid", "--tenant", "acme", "--output", "json"); strings.Contains(shown, rig.CardNumber) {
 		t.Errorf("the record still has content:\n%s", shown)
 	}
 	again := rig.Guarded("acme", "again", "POST /pay", rig.CardNumber)
 	o.Want(onced.CodeGuardDone, again)
-	if list := rig.RunOK(t, o.API, "keys", "list", "--label", "order="+rig.CardNumber, "--tenant", "acme"); !strings.Contains(list, "completed, erased, blocks") {
+	if list := rig.RunOK(t, o.API, "keys", "list", "--label", "order="+rig.CardNumber, "--tenant", "acme"); !strings.Contains(list, "succeeded, erased, blocks") {
 		t.Errorf("the label does not find the record:\n%s", list)
 	}
 	rig.RunOK(t, o.API, "keys", "allow", "--label", "order="+rig.CardNumber, "--tenant", "acme", "--reason", "refunded")

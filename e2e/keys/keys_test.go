@@ -71,7 +71,7 @@ func testKeys(t *testing.T, api, nodes string) {
 	rig.WantFields(t, rig.RunOK(t, nodes, "keys", "get", "order-2"), "state unknown\nnext ")
 
 	got = rig.RunOK(t, nodes, "keys", "list")
-	rig.WantFields(t, got, "KEY STATE SINCE (UTC) DETAILS\norder-2 unknown\norder-4 in_progress\norder/1 a completed\n4 records")
+	rig.WantFields(t, got, "KEY STATE SINCE (UTC) DETAILS\norder-2 unknown\norder-4 in_progress\norder/1 a succeeded\n4 records")
 	if !strings.Contains(got, "the caller gave no reason") || !strings.Contains(got, "lease ends in 2") || !strings.Contains(got, "expires in 23h59m") {
 		t.Errorf("wrong next events in\n%s", got)
 	}
@@ -121,7 +121,7 @@ func testKeys(t *testing.T, api, nodes string) {
 		fmt.Sprint(*rec.Response) != "{201 [[X-A a, b] [X-B c:d]] by hand}" {
 		t.Errorf("%+v, %v", rec, err)
 	}
-	rig.WantFields(t, rig.RunOK(t, nodes, "keys", "forget", "--reason", "asked for", "order-4"), "key order-4\nstate absent\nnext the key is free")
+	rig.WantFields(t, rig.RunOK(t, nodes, "keys", "forget", "--reason", "asked for", "order-4"), "key order-4\nstate absent\nsummary The key is free")
 	rig.Reserve(t, api, "order-4") // The key can be used again.
 }
 

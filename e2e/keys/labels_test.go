@@ -33,13 +33,13 @@ func TestListByLabel(t *testing.T) {
 
 	got := o.Run("keys", "list", "--label", "order=A-1042")
 	rig.WantFields(t, got, "# STARTED (UTC) TENANT KEY ROUTE STATE LABELS\n#2 repeats #1. The earlier request was declined\n#3 repeats #2. The same request\n4 records")
-	rig.WantText(t, got, "completed, blocks, would be refused  customer=c-7 order=A-1042\n")
+	rig.WantText(t, got, "succeeded, blocks, would be refused  customer=c-7 order=A-1042\n")
 	rig.WantText(t, o.Run("keys", "list", "--label", "c-7"), `order="a=b c\u202e"`)
 	_, cursor, _ := strings.Cut(o.Run("keys", "list", "--label", "A-1042", "--limit=3"), "--cursor ")
 	o.WantListed("other", "--label", "A-1042", "--cursor", strings.TrimSpace(cursor))
 	rig.WantFields(t, o.Run("keys", "get", "pay-a", "--tenant", ann),
-		"label order=A-1042\nguard once_per order, under the name POST /pay\nblocks new keys for order=A-1042\nobserved a guard would have refused it")
-	rig.WantFields(t, o.Run("keys", "get", "pay-z", "--tenant", ann), "declined yes")
+		"label order=A-1042\nguard once_per order, under the name POST /pay\nblock It blocks new keys for order A-1042.\nstanding A guard would have refused it")
+	rig.WantFields(t, o.Run("keys", "get", "pay-z", "--tenant", ann), "standing It counts as declined")
 	o.Fail("must not be empty", "keys", "list", "--label=")
 	o.Fail("must not be empty", "keys", "list", "--account=")
 	o.Fail("the label order is empty", "keys", "list", "--label=order=")
@@ -85,7 +85,7 @@ func TestAllowByLabel(t *testing.T) {
 	o.Want(onced.CodeGuardDone, rig.Guarded("acme", "new", "POST /refund", "A-1042"))
 	o.Want(onced.CodeGuardDone, rig.Guarded("globex", "new", "POST /pay", "A-1042"))
 	got := o.Run("keys", "get", "pay-m", "--tenant=acme")
-	rig.WantFields(t, got, "allowed an operator\ndecision another operation allowed by anonymous")
+	rig.WantFields(t, got, "standing An operator allowed\ndecision another operation allowed by anonymous")
 	rig.WantText(t, got, ": asked by phone")
 
 	o.Finish(rig.Guarded("acme", "lost", "POST /pay", "A-1042"), 0)

@@ -79,7 +79,7 @@ func TestMarkers(t *testing.T) {
 	run("--value: required", rig.ExitRefused, append(completed, "idem:2", "--status", "200")...)
 	run("1 settled", rig.ExitDone, append(completed, "idem:2", "--value", `{"status":201}`)...)
 	run("with --force, the operation can run a second time", rig.ExitFailed, "forget", "running")
-	run("the key is free", rig.ExitDone, "forget", "running", "--force")
+	run("The key is free", rig.ExitDone, "forget", "running", "--force")
 	run("1 settled", rig.ExitDone, append(released, "idem%205%0A")...)
 
 	// Of the four selected keys, two have been settled above. A response is for records, and a value for markers.
@@ -89,7 +89,7 @@ func TestMarkers(t *testing.T) {
 	run("2 settled, 2 changed in the meantime, 0 failed", rig.ExitDone, append(released, "--from", file)...)
 	run("1 settled", rig.ExitDone, append(completed, "--status", "200")...)
 	run("1 settled", rig.ExitDone, append(completed, "--value", "v")...)
-	rig.WantFields(t, rig.RunOK(t, api.URL, "keys", "list"), "order-1 completed\n1 record")
+	rig.WantFields(t, rig.RunOK(t, api.URL, "keys", "list"), "order-1 succeeded\n1 record")
 
 	got, err := node.ReadValues(t.Context(), redistable.ReadValuesRequest{Tenant: "default", Scope: "0", Keys: []string{"idem:1", "idem:2", "other"}})
 	if err != nil {

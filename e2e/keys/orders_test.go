@@ -54,6 +54,8 @@ func TestGetOrder(t *testing.T) {
 	rig.AwaitStatus(t, rig.ExitDone, "onced keys list --unconfirmed", "--nodes", api)
 	got := o.Run("keys", "get", "3")
 	rig.WantText(t, got, "check the order in your service")
+	rig.WantText(t, got, "after an operator has checked the order")
+	rig.WantText(t, o.Run("keys", "list", "--tenant=acme"), "stays until it is checked")
 	rig.WantFields(t, got, "summary The lookup said that the order is paid\nnext A retry now receives guard_already_done.")
 	got += o.Run("keys", "get", "3", "--output=json") + o.Run("import", "jsonl", "--dry-run", rig.WriteFile(t, o.Run("export", "-")))
 	rig.WantText(t, got, "order paid, kept until an operator checks it")
@@ -85,7 +87,7 @@ func TestStoryOfOrder(t *testing.T) {
 			rig.WantText(t, got, text)
 		}
 	}
-	o.WantListed("no-funds paid", "--label=A-7") // in JSON
+	o.WantListed("no-funds paid:after_decline", "--label=A-7") // in JSON
 	rig.WantText(t, o.Run("keys", "list", "--tenant=ann", "--state=completed"), "declined")
 	got := o.Fail("key_not_found", "keys", "get", "crashed", "--tenant=ann")
 	rig.WantFields(t, got, "next A retry now receives guard_already_done, because another key has paid the order.")

@@ -41,7 +41,7 @@ func TestRememberedKey(t *testing.T) {
 
 	stdout, _, code := rig.Invoke(t, []string{"ONCED_NODES=" + o.API}, "keys", "get", "first", "--tenant=acme")
 	rig.WantText(t, stdout, "was completed on "+day)
-	rig.WantText(t, stdout, "a retry gets key_expired")
+	rig.WantText(t, stdout, "A retry now receives key_expired")
 	if code == rig.ExitDone {
 		t.Error("keys get succeeds without a record")
 	}

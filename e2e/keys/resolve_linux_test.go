@@ -71,7 +71,7 @@ func TestThousandUnknownKeys(t *testing.T) {
 		}
 	}
 	rig.WantFields(t, o.Run(t, "keys", "get", "--tenant", "tenant-42", "order-7"), "state completed\nch_7")
-	rig.WantFields(t, o.Run(t, "keys", "list", "--all-tenants"), "tenant-42 order-7 POST /charge completed\ntenant-43 order-0 POST /refund unknown\n2 records")
+	rig.WantFields(t, o.Run(t, "keys", "list", "--all-tenants"), "tenant-42 order-7 POST /charge succeeded\ntenant-43 order-0 POST /refund unknown\n2 records")
 }
 
 // readUntil reads up to and including text.

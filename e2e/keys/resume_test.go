@@ -45,7 +45,7 @@ func TestKeysResume(t *testing.T) {
 	rig.WantText(t, keys("resume --dry-run"), "2 operations")
 	rig.WantText(t, keys("resume --route other --reason r"), "0 records")
 	rig.WantFields(t, keys("resume one --reason fixed"), "state resuming")
-	rig.WantFields(t, keys("get one"), "decision resumed by\nnext the operation is being resumed")
+	rig.WantFields(t, keys("get one"), "decision resumed by\nsummary The operation is being resumed")
 	rig.WantText(t, keys("resume --all-tenants --reason r --yes --output json"), `{"resumed":1,"changed":0,"failed":0}`)
 }
 

@@ -54,6 +54,8 @@ func (f *Facts) blockEnd() (text string, at onced.Instant) {
 		return successEnd(r), r.ExpiresAt.Add(r.Tombstone)
 	case r.State == onced.StateInProgress:
 		return "no sooner than this attempt", 0
+	case r.Unfinished && r.Operation != nil && r.Operation.Stopped != "":
+		return "no sooner than the operation, which waits for a person", 0
 	case r.Unfinished && r.Operation != nil:
 		return "no sooner than the operation", 0
 	case r.Imported || r.ErasedAt != 0:
@@ -71,6 +73,9 @@ func (f *Facts) blockEnd() (text string, at onced.Instant) {
 // successEnd is blockEnd for a stored success.
 func successEnd(r onced.Record) string {
 	end := "at {time}"
+	if r.Unconfirmed && r.ExpiresAt == 0 {
+		end = "one retention period after an operator has checked the order"
+	}
 	switch {
 	case !r.Subject.HasOrder() && stored.IsRemembered(r.ExpiresAt.Sub(r.CompletedAt), r.Tombstone):
 		last := stored.DayOf(r.CompletedAt) + stored.RememberedDays

@@ -117,8 +117,11 @@ func (h *KeyHistory) state(isSure bool) (Sentence, []Sentence) {
 		return h.absence()
 	case r.OrderStatus == onced.OrderPaid:
 		details := []Sentence{say("This request or another one has paid it. No response is stored.")}
-		if !r.Declined {
-			details = append(details, say("What to do: %s.", UnconfirmedAdvice))
+		if r.Unconfirmed {
+			details = append(details, say("It is unconfirmed: %s.", UnconfirmedAdvice))
+		}
+		if r.ExpiresAt == 0 {
+			details = append(details, say("The record is kept until an operator marks the order as checked, or erases it."))
 		}
 		return say("The lookup said that the order is paid"), details
 	case r.State == onced.StateExpired:

@@ -45,6 +45,7 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 		Service: r.OfService,
 		Tenant:  r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit, LabelValue: r.LabelValue, Account: r.Account,
 		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown || r.Unfinished, Markers: markers, NextKey: kind.NextKey,
+		Unconfirmed: r.Unconfirmed,
 		Match: func(row *fsm.Row) bool {
 			state := row.StateAt(now)
 			if r.LabelValue != "" && !row.Extra.Subject.HasLabel(r.Label, r.LabelValue) {

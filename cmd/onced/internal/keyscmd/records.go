@@ -109,6 +109,9 @@ func storyOf(r onced.Record, h admin.KeyHistory, now time.Time) *admin.Story {
 	if h.Story != nil {
 		return h.Story
 	}
+	if r.State == onced.StateAbsent {
+		return &admin.Story{Headline: admin.Sentence{Text: "The key is free"}}
+	}
 	facts := admin.Facts{Record: r, Now: onced.InstantOf(now), MayRunUntil: protect.MayRunUntil(r)}
 	return &admin.Story{Block: facts.Block()}
 }
@@ -396,6 +399,9 @@ func details(r onced.Record, now time.Time) string {
 		}
 		return cli.Printable(r.UnknownReason)
 	case onced.StateCompleted:
+		if r.ExpiresAt == 0 && r.Unconfirmed {
+			return "stays until it is checked"
+		}
 		if r.ExpiresAt == 0 {
 			return "expires with its operation"
 		}
@@ -418,6 +424,9 @@ func relative(i onced.Instant, now time.Time) string {
 // standing returns the state of a record, and how guards treat it, in a few words each.
 func standing(r onced.Record) []string {
 	words := []string{admin.ResultOf(r)}
+	if r.Unconfirmed {
+		words = append(words, "unconfirmed")
+	}
 	if r.ErasedAt != 0 {
 		words = append(words, "erased")
 	}

@@ -164,8 +164,7 @@ func (s *keySearch) notFound(missing error) error {
 	case s.invalid != nil:
 		return fmt.Errorf("no key was derived from this ID, and %w", s.invalid)
 	default:
-		fmt.Fprintln(s.app.Stderr, "note: "+admin.NoRecord)
-		return suggestFlag(missing)
+		return fmt.Errorf("%w. %s", suggestFlag(missing), admin.NoRecord)
 	}
 	for _, r := range s.matches {
 		s.printMatch(s.app.Stderr, r)
