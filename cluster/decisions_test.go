@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // wantProblem verifies the code of an error, and that its detail contains a text.
@@ -86,6 +88,26 @@ func TestSecondOperatorLearnsWhoDecided(t *testing.T) {
 	})
 }
 
+// TestRepeatedProposalSucceeds loses the leader's reply, so that the follower's proposal to the next leader finds the key released.
+func TestRepeatedProposalSucceeds(t *testing.T) {
+	inVirtualTime(t, func(*cluster.Config) {}, func(c *virtualCluster) {
+		_, i, _ := c.leaderAndFollowers()
+		follower := c.nodes[i]
+		c.giveUp(c.checkReserve(i, "k", "")) // The follower now knows the leader's time, which a proposal needs.
+		c.net.SetHook(func(m memnet.Message) memnet.Fault { return memnet.Fault{LoseReplies: m.Path == "/cluster/propose"} })
+		result := make(chan error)
+		go func() {
+			_, err := follower.Resolve(c.t.Context(), onced.ResolveRequest{ID: id("k"), Who: "ann", Reason: "r"})
+			result <- err
+		}()
+		time.Sleep(100 * time.Millisecond)
+		c.wantDecisions("k", 1)
+		c.net.SetHook(nil)
+		c.changeLeader()
+		c.must(<-result)
+	})
+}
+
 func TestResultOfFunctionMustBeReadable(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		unknown := func(r onced.ReserveRequest) onced.ID {
@@ -103,11 +125,17 @@ func TestResultOfFunctionMustBeReadable(t *testing.T) {
 			unknown(stepRequest(c.reserve(calling("steps")), "charge")),
 			unknown(onced.ReserveRequest{ID: id("once"), Fingerprint: "f1:a"}),
 		} {
-			for _, body := range []string{"Refunded by hand", "", "\"\xff\""} {
+			for _, body := range []string{"Refunded by hand", "\"\xff\""} {
 				wantProblem(c.t, complete(function, 200, body), onced.CodeInvalidRequest, "a body in JSON")
 			}
 			wantProblem(c.t, complete(function, 402, "{}"), onced.CodeInvalidRequest, "the status 200")
 			c.must(complete(function, 201, `"Refunded by hand"`))
+		}
+		empty := unknown(calling("empty"))
+		c.must(complete(empty, 200, ""))
+		c.must(complete(empty, 200, "")) // The repetition has the same result.
+		if got, err := c.nodes[0].Get(c.t.Context(), onced.GetRequest{ID: empty}); err != nil || string(got.Response.Body) != "null" {
+			c.t.Errorf("got %+v, %v; want null for an empty body", got.Response, err)
 		}
 		for _, r := range []onced.ReserveRequest{
 			{ID: id("middleware"), Fingerprint: "f1:a", Request: "POST /pay"},

@@ -90,6 +90,8 @@ func TestInvalidLabelsAndGuards(t *testing.T) {
 		{reserve, with(`"route":"r","labels":{"order":7,"user":7},"once_per":"order","one_at_a_time":"user"`), "another name"},
 		{reserve + "?scope=onced:step", with(`"labels":{"order":7},"step":{"name":"n","key":"k","token":1}`), "a step cannot have labels"},
 		{"POST /v1/keys/k/allow", `{"reason":" "}`, `\"reason\" is missing`},
+		{"POST /v1/keys/k/check", `{"reason":" "}`, `\"reason\" is missing`},
+		{"POST /v1/keys/k/resolve", `{"outcome":"released","reason":" "}`, `\"reason\" is missing`},
 		{"GET /v1/keys?label=order=7", "", "requires label_value"},
 		{"GET /v1/keys?label_value=", "", "label_value is empty"},
 		{"GET /v1/keys?account=", "", "account is empty"},

@@ -84,3 +84,12 @@ func TestLostResponseIsNoFailure(t *testing.T) {
 	rig.WantOutput(t, env, release+"--yes", rig.ExitFailed,
 		"2 settled, 0 changed in the meantime, 0 failed, 1 not known", "it is not known whether always-b of default was settled")
 }
+
+func TestBulkNamesRefusedKey(t *testing.T) {
+	t.Parallel()
+	o := rig.OrdersAt(t, rig.StartNode(t, nil).API, "")
+	unknown(t, o.API, "plain")
+	o.Finish(onced.ReserveRequest{ID: onced.ID{Key: "function"}, Fingerprint: "f1:a"}, 0)
+	rig.WantOutput(t, []string{"ONCED_NODES=" + o.API}, "keys resolve --outcome=completed --status=402 --reason=r --yes", rig.ExitFailed,
+		"1 settled, 0 changed in the meantime, 1 failed", "could not settle function of default: invalid_request")
+}

@@ -26,17 +26,16 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 		return onced.Record{}, err
 	}
 	r.Token = cmp.Or(r.Token, found.Token)
-	c := fsm.ResolveCommand(r)
 	switch {
 	case found.Token != r.Token || found.ErasedAt != 0: // The table refuses it, or nobody can read the result.
 	case r.Resume && found.Unfinished && found.Operation != nil:
-		return k.resume(ctx, found, c)
-	case r.Response != nil && isFunction(found) && !isReadable(r.Response):
-		return onced.Record{}, onced.Problemf(onced.CodeInvalidRequest, "retries would read this response as the result of "+
-			`a function, so it needs the status 200 and a body in JSON, such as {"id":"ch_1"}, "a text" with its quotes, or null; `+
-			"for a decline, add the header Onced-Outcome: declined; nothing was changed")
+		return k.resume(ctx, found, fsm.ResolveCommand(r))
+	case r.Response != nil && isFunction(found):
+		if r.Response, err = readableResult(*r.Response); err != nil {
+			return onced.Record{}, err
+		}
 	}
-	return k.decide(ctx, r.ID, r.Token, c)
+	return k.decide(ctx, r.ID, r.Token, fsm.ResolveCommand(r))
 }
 
 // findToChange returns the record of a key. With a token, it can be absent, because the call may be a repetition.
@@ -52,13 +51,21 @@ func (k *Calls) findToChange(ctx context.Context, id onced.ID, token onced.Token
 // same kind of fingerprint for once as for a middleware, which also sends its request.
 func isFunction(r onced.Record) bool {
 	isOnce := strings.HasPrefix(r.Fingerprint, "f1:") && r.Request == "" && r.Service == "" && !r.Imported
-	return isOnce || r.Operation != nil || r.Scope == onced.StepScope
+	return isOnce || strings.HasPrefix(r.Fingerprint, "call1:") || r.Scope == onced.StepScope
 }
 
-// isReadable reports whether all clients take a response for what it says. They parse its body, and ignore its status.
-func isReadable(r *onced.Response) bool {
+// readableResult returns a response that all clients take for what it says. They parse its body, and ignore its status.
+func readableResult(r onced.Response) (*onced.Response, error) {
+	if len(r.Body) == 0 && !r.BodyOmitted { // Python cannot parse an empty body.
+		r.Body = []byte("null")
+	}
 	isJSON := utf8.Valid(r.Body) && json.Valid(r.Body)
-	return r.Status/100 == 2 && (isJSON || r.BodyOmitted)
+	if r.Status/100 == 2 && (isJSON || r.BodyOmitted) {
+		return &r, nil
+	}
+	return nil, onced.Problemf(onced.CodeInvalidRequest, "retries read this response as the result of a function, "+
+		`so it needs the status 200 and a body in JSON, such as {"id":"ch_1"} or "a text" with its quotes; `+
+		"for a decline, add the header Onced-Outcome: declined; nothing was changed")
 }
 
 // resume submits the command that resumes an interrupted named operation, unless that would run nothing.

@@ -30,7 +30,7 @@ const (
 	soon  = 4 * time.Second  // enough for all loops to notice a change
 )
 
-var result = &onced.Response{Status: 201, Body: []byte("confidential")}
+var result = &onced.Response{Status: 201, Body: []byte(`"confidential"`)}
 
 // fixture is a real node in virtual time, with a notifier and its receiver.
 type fixture struct {
