@@ -54,7 +54,8 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	case kind == reflect.Struct:
 		b = append(b, '{')
 		for i, name := range fieldNames(v.Type()) {
-			if f := v.Field(i); f.CanInterface() && !f.IsZero() {
+			isDerived := name == "Unconfirmed:" // Older rows have this field of a record too. It follows from the others.
+			if f := v.Field(i); f.CanInterface() && !f.IsZero() && !isDerived {
 				b = appendValue(append(b, name...), f)
 			}
 		}
