@@ -47,7 +47,7 @@ func refuseEmptyFlags(parsed *kong.Context, values map[string]string) error {
 // listReadable returns a page. If the token cannot list all tenants, it changes r to list the token's own.
 func listReadable(ctx context.Context, k cli.KeyClient, r *onced.ListRequest) (onced.ListResult, error) {
 	r.AllTenants = r.AllTenants && !k.Limits().OneTenant
-	page, err := k.Client.List(ctx, *r) // Markers have neither labels nor accounts.
+	page, err := k.Client.List(ctx, *r)                              // Markers have neither labels nor accounts.
 	if r.Released && onced.CodeOf(err) == onced.CodeInvalidRequest { // The node is of an older release.
 		r.Released = false
 		page, err = k.Client.List(ctx, *r)
