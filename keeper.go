@@ -163,6 +163,7 @@ type ListRequest struct {
 	State       State   // StateAbsent = all states
 	Unfinished  bool    // only records that are Unfinished
 	Unconfirmed bool    // only records that are Unconfirmed
+	Released    bool    // also the unused keys that have Attempts, with StateAbsent
 	Prefix      string  // of the key
 	Exact       bool    // Prefix is the whole key
 	Digest      string  // only the record with this ID.Digest; "" = all records

@@ -44,6 +44,8 @@ type Record struct {
 	Checkpoint []byte    // JSON that the holder left for the next attempt; can be nil
 	Response   *Response // nil if the operation is not completed, or if the call does not return responses
 
+	ResponseStatus int // only in a list, which has no Response
+
 	Lookup *Lookup  // of the current reservation; nil if it has none, and after the completion
 	Step   *Step    // nil unless the record is a step. Its ExpiresAt is 0 until its operation is completed.
 	Steps  []string // the names of the operation's steps, in the order of their start

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,7 +45,7 @@ func TestRecordOf(t *testing.T) {
 	record.Unconfirmed = fsm.RecordOf(testID("k"), &paid, now).Unconfirmed
 	other := reflect.ValueOf(record)
 	for field, value := range reflect.ValueOf(fsm.RecordOf(testID("k"), &fullRow, now)).Fields() {
-		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && field.Name != "Response" && field.Name != "Repeats" { // Others set these.
+		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && !slices.Contains([]string{"Response", "ResponseStatus", "Repeats"}, field.Name) { // Others set these.
 			t.Errorf("neither a completed nor an unknown record has the field %s", field.Name)
 		}
 	}

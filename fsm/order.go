@@ -302,7 +302,7 @@ func (x executor) endQuestion(order orderRow) {
 // outdateQuestion ends the question about the order of a record before row replaces old. Either can be nil. A late holder
 // can have charged after the lookup has read the order.
 func (x executor) outdateQuestion(tenant string, old, row *Row, known guardSet) error {
-	s := cmp.Or(row.Labeled(), old.Labeled())
+	s := cmp.Or(row.recordSubject(), old.recordSubject())
 	if !s.HasOrder() || row == nil && old.StateAt(x.now) == onced.StateAbsent || row != nil && row.Phase == PhaseTombstone {
 		return nil // An expiration never changes the outcome of another command.
 	}

@@ -34,7 +34,7 @@ type Row struct {
 
 	CreatedAt   int64
 	LeaseUntil  int64 // in PhaseFree, the start of the retention; with Standing.OrderPaid, the result of mayRunUntil
-	CompletedAt int64 // set once the record is settled
+	CompletedAt int64 // set once the record is settled; in PhaseFree, see Labeled
 
 	// ReportedUnknownAt is when the holder reported the outcome of this attempt as unknown, or 0.
 	// From then on, its owner cannot get the reservation back.

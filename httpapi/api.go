@@ -119,7 +119,7 @@ const batchPath = "/v1/batch"
 // routes returns the endpoints that require authentication, by path.
 func (a *api) routes() map[string]methods {
 	scope, listParams := []string{"scope"}, []string{"all_tenants", "scope", "state", "prefix", "exact", "digest", "limit", "cursor"}
-	recordParams := []string{"unfinished", "unconfirmed", "label", "label_value", "account"}
+	recordParams := []string{"unfinished", "unconfirmed", "released", "label", "label_value", "account"}
 	read, use, settle := tokens.MayReadKeys, tokens.MayUseKeys, tokens.MaySettleKeys
 	routes := map[string]methods{
 		keyPath: {

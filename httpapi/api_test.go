@@ -88,6 +88,10 @@ func (s *scripted) Export(ctx context.Context, cursor string) (admin.ExportResul
 	return admin.ExportResult{Items: []admin.Item{item}}, s.ask(ctx, cursor)
 }
 
+// storyBody ends the history of a scripted key.
+const storyBody = `,"story":{"result":"absent","headline":{"text":"There is no record of this key"},"details":[{"text":"` + admin.NoRecord +
+	`"}],"retry":{"text":"A retry now runs the operation, unless a guard or the lookup of an order refuses it."}}}`
+
 func (s *scripted) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, error) {
 	history := admin.KeyHistory{Replays: admin.Replays{Count: 3, LastAt: at + 1, Since: at, Complete: true}, Decisions: []admin.Decision{decision}}
 	return history, s.ask(ctx, id)
@@ -189,7 +193,7 @@ func TestCalls(t *testing.T) {
 		{"get, waiting and stale", &scripted{record: completed}, "GET", "/v1/keys/k?wait=60s&stale=true&scope=", "", nil, onced.GetRequest{ID: plainID, Wait: time.Minute, Stale: true}, 200, ""},
 		{"get with a body", &scripted{record: completed}, "GET", "/v1/keys/k?stale=false", "ignored", nil, onced.GetRequest{ID: plainID}, 200, ""},
 		{"list", &scripted{page: onced.ListResult{Records: []onced.Record{completed}, NextCursor: "c"}}, "GET", "/v1/keys", "", nil,
-			onced.ListRequest{Tenant: "default", Limit: 100}, 200, `{"records":[` + recordBody + `}],"next_cursor":"c"}`},
+			onced.ListRequest{Tenant: "default", Limit: 100}, 200, `{"records":[` + recordBody + `,"result":"completed"}],"next_cursor":"c"}`},
 		{"list with everything", &scripted{}, "GET", "/v1/keys?state=unknown&prefix=ab&exact=true&digest=0123456789abcdef&limit=1000&cursor=x%2By&scope=s", "", other,
 			onced.ListRequest{Tenant: "acme", Scope: &scope, State: onced.StateUnknown, Prefix: "ab", Exact: true, Digest: "0123456789abcdef", Limit: 1000, Cursor: "x+y"}, 200, `{"records":[],"next_cursor":""}`},
 		{"resolve completed", &scripted{record: completed}, "POST", "/v1/keys/k/resolve", `{"outcome":"completed","response":{"status":201,"body":"hi"},"reason":"seen","force":true}`, nil,
@@ -197,14 +201,14 @@ func TestCalls(t *testing.T) {
 		{"resolve released", &scripted{record: onced.Record{ID: plainID}}, "POST", "/v1/keys/k/resolve", `{"outcome":"released","reason":"never sent"}`, nil,
 			onced.ResolveRequest{ID: plainID, Who: "anonymous", Reason: "never sent"}, 200, `{"key":"k","scope":"","tenant":"default","state":"absent"}`},
 		{"list markers", &scripted{page: onced.ListResult{Records: []onced.Record{completed}}}, "GET", "/v1/redis/markers?scope=s&prefix=%2500", "", nil,
-			onced.ListRequest{Tenant: "default", Scope: &scope, Prefix: "%00", Limit: 100}, 200, `{"records":[` + recordBody + `}],"next_cursor":""}`},
+			onced.ListRequest{Tenant: "default", Scope: &scope, Prefix: "%00", Limit: 100}, 200, `{"records":[` + recordBody + `,"result":"completed"}],"next_cursor":""}`},
 		{"resolve a marker as completed", &scripted{}, "POST", "/v1/redis/markers", `{"scope":"s","key":"k%00","token":6,"outcome":"completed","value":"","reason":"seen"}`, other,
 			redistable.ResolveMarkerRequest{ID: onced.ID{Tenant: "acme", Scope: "s", Key: "k%00"}, Token: 6, Value: new(string), Who: "anonymous", Reason: "seen"}, 204, ""},
 		{"resolve a marker as released", &scripted{}, "POST", "/v1/redis/markers", `{"scope":"s","key":"","token":6,"outcome":"released","reason":"never sent"}`, nil,
 			redistable.ResolveMarkerRequest{ID: onced.ID{Tenant: "default", Scope: "s"}, Token: 6, Who: "anonymous", Reason: "never sent"}, 204, ""},
 		{"forget", &scripted{}, "DELETE", "/v1/keys/k", "", nil, onced.ForgetRequest{ID: plainID, Who: "anonymous"}, 204, ""},
 		{"forget by force", &scripted{}, "DELETE", "/v1/keys/k?force=true&reason=asked", "", nil, onced.ForgetRequest{ID: plainID, Force: true, Who: "anonymous", Reason: "asked"}, 204, ""},
-		{"history", &scripted{}, "GET", "/v1/keys/a%2Fb%20c/history?scope=POST+/a%20b", "", other, scopedID, 200, replaysBody + `,"decisions":[` + decisionBody + `]}`},
+		{"history", &scripted{}, "GET", "/v1/keys/a%2Fb%20c/history?scope=POST+/a%20b", "", other, scopedID, 200, replaysBody + `,"decisions":[` + decisionBody + `]` + storyBody},
 		{"decisions", &scripted{}, "GET", "/v1/decisions?limit=5&cursor=8", "", other, admin.ListDecisionsRequest{Tenant: "acme", Limit: 5, Cursor: "8"}, 200,
 			`{"decisions":[` + decisionBody + `],"next_cursor":"7"}`},
 		{"search", &scripted{}, "GET", "/v1/search?id=%C3%A9+1&limit=5&cursor=8", "", other, admin.SearchRequest{ID: "é 1", Tenant: "acme", Limit: 5, Cursor: "8"}, 200,

@@ -131,7 +131,8 @@ func TestListAllTenants(t *testing.T) {
 func TestHistoryOfClient(t *testing.T) {
 	ring := &keyring{t: t}
 	for role, want := range map[tokens.Roles]string{
-		tokens.RoleClient: replaysBody + "}", tokens.RoleGateway: replaysBody + "}", tokens.RoleOperator: replaysBody + `,"decisions":[` + decisionBody + "]}",
+		tokens.RoleClient: replaysBody + storyBody, tokens.RoleGateway: replaysBody + storyBody,
+		tokens.RoleOperator: replaysBody + `,"decisions":[` + decisionBody + "]" + storyBody,
 	} {
 		token := ring.add("acme", role, "")
 		if w := do(secured(ring, &scripted{}, false), "GET", "/v1/keys/k/history", "", "Authorization", "Bearer "+token); w.Body.String() != want {

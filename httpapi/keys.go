@@ -209,6 +209,9 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 	if err := c.caller.require(tokens.MayReadDecisions); err != nil && r.Unconfirmed {
 		return err
 	}
+	if r.Released, err = c.params.boolean("released"); err != nil {
+		return err
+	}
 	if r.Digest, err = c.params.digest(); err != nil {
 		return err
 	}
@@ -227,7 +230,6 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 	if err != nil {
 		return err
 	}
-	page.Records = slices.DeleteFunc(page.Records, func(found onced.Record) bool { return r.Unconfirmed && !found.Unconfirmed })
 	page.Records = c.caller.visible(page.Records)
 	c.reply(http.StatusOK, "ok", wire.EncodeList(page))
 	return nil
@@ -326,7 +328,9 @@ func (c *call) history() error {
 	if err != nil {
 		return err
 	}
-	c.reply(http.StatusOK, "ok", wire.EncodeKeyHistory(history, c.caller.require(tokens.MayReadDecisions) == nil))
+	withDecisions := c.caller.require(tokens.MayReadDecisions) == nil
+	c.tell(ctx, &history, withDecisions)
+	c.reply(http.StatusOK, "ok", wire.EncodeKeyHistory(history, withDecisions))
 	return nil
 }
 

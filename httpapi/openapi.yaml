@@ -377,6 +377,7 @@ paths:
         - {name: account, in: query, description: 'With `all_tenants`, only the tenants that a gateway or a middleware has derived from this account.', schema: {type: string, minLength: 1}, example: ann@example.com}
         - {name: unfinished, in: query, description: Only unfinished operations (§3.14)., schema: {type: boolean, default: false}, example: true}
         - {name: unconfirmed, in: query, description: Only unconfirmed orders (§3.19). Requires the role `operator` or `support`., schema: {type: boolean, default: false}, example: true}
+        - {name: released, in: query, description: 'Also lists the unused keys that have attempts (§3.15), as `absent`.', schema: {type: boolean, default: false}, example: true}
         - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. An unused key that has attempts is listed as `absent`. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
@@ -1793,7 +1794,7 @@ components:
       properties:
         lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires.}
     Record:
-      description: What the cluster holds for one key. If its state is `absent`, it has only the required fields.
+      description: What the cluster holds for one key. If its state is `absent`, it has only the required fields, unless a list shows its attempts.
       type: object
       required: [key, scope, tenant, state]
       properties:
@@ -1849,6 +1850,28 @@ components:
         blocks: {type: boolean, description: A guard refuses other keys because of this record.}
         would_refuse: {type: string, x-extensible-enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
         repeats: {$ref: '#/components/schemas/RecordRepeats'}
+        response_status: {type: integer, format: int64, description: The status of the stored response. Only in a list.}
+        result: {type: string, description: 'The state for people, such as `declined` or `succeeded`. Only in a list.'}
+        earlier_attempts: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: The earlier attempts that may have run. Only in a list.}
+    Sentence:
+      description: A text for people, which can change in any release.
+      type: object
+      required: [text]
+      properties:
+        text: {type: string, description: 'It can have the placeholders `{time}` and `{value}`.'}
+        time: {$ref: '#/components/schemas/Time', description: 'Replaces `{time}`.'}
+        value: {type: string, description: 'Replaces `{value}`. It can be the text of a user.'}
+    Story:
+      description: What the console and the commands say about a key.
+      type: object
+      required: [result, headline, retry]
+      properties:
+        result: {type: string, description: As in a list.}
+        headline: {$ref: '#/components/schemas/Sentence', description: What has happened.}
+        details: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: The doubts and the reasons.}
+        retry: {$ref: '#/components/schemas/Sentence', description: What a retry does now.}
+        block: {$ref: '#/components/schemas/Sentence', description: 'Which keys it blocks, and until when.'}
+        standing: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: 'Why guards ignore it, or have not stopped it.'}
     RecordOperation:
       description: Present for a named operation that has not ended (§3.20).
       type: object
@@ -1945,6 +1968,7 @@ components:
       required: [replays]
       properties:
         replays: {$ref: '#/components/schemas/Replays'}
+        story: {$ref: '#/components/schemas/Story'}
         attempts: {$ref: '#/components/schemas/Attempts', description: The attempts that may have run (§3.15).}
         remembered:
           type: array
@@ -1959,6 +1983,7 @@ components:
             required: [name, record, attempts]
             properties:
               name: {type: string, description: The name of the step.}
+              state: {type: string, description: Its state for people.}
               record: {$ref: '#/components/schemas/Record', description: The record of the step.}
               attempts: {$ref: '#/components/schemas/Attempts', description: The attempts of the step.}
         decisions:
@@ -2083,6 +2108,9 @@ components:
         tombstone_until: {$ref: '#/components/schemas/Time'}
         blocks: {type: boolean}
         repeats: {$ref: '#/components/schemas/RecordRepeats'}
+        response_status: {type: integer, format: int64, description: The status of the stored response. Only in a list.}
+        result: {type: string, description: 'The state for people, such as `declined` or `succeeded`. Only in a list.'}
+        earlier_attempts: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: The earlier attempts that may have run. Only in a list.}
         type: {type: string}
         title: {type: string}
         detail: {type: string}

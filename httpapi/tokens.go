@@ -62,6 +62,9 @@ func (c *call) createToken() error {
 	var body wire.TokenCreate
 	return c.changeTokens(&body, func(ctx context.Context, list admin.APITokenList) error {
 		secret := cmp.Or(body.Token, tokens.NewForCluster())
+		if err := c.useTenantOfAccount(ctx, &body); err != nil {
+			return err
+		}
 		t, err := describeNewToken(body, secret, list.Now)
 		if err != nil {
 			return err

@@ -29,10 +29,10 @@ func TestServiceAndLookup(t *testing.T) {
 	b.screenshot("lookups")
 	b.click("tbody a", "ticket")
 	b.waitText(".answer", "Its route has no lookup")
-	b.waitText(".answer", "receives 409 outcome_unknown. ")
+	b.waitText(".answer", "receives outcome_unknown. ")
 	b.waitText(".facts", "tickets")
 	b.screenshot("no-lookup")
 	b.lookUp("order")
-	b.waitText(".answer", "Its route has a lookup")
+	b.waitText(".answer", "unless it has a lookup")
 	b.waitText(".facts", "payments")
 }

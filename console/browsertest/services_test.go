@@ -158,7 +158,7 @@ func readGuards(c *cluster, b *browser) {
 	}
 	b.lookUp("A-3")
 	b.waitTexts(".repeats h2", "2 keys for "+payRoute+" in the service billing: 2 succeeded")
-	b.waitText(".block", "pay blocks new keys for order A-3 in the service default.")
+	b.waitText(".block", "pay in the service default: It blocks new keys for order A-3.")
 	b.open("#key?tenant=billing/ann&scope=&key=pay")
 	b.click("main button", "Allow another")
 	b.waitText("dialog h2", "order A-3 in the service billing?")

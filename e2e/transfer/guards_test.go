@@ -61,7 +61,7 @@ func TestTransferGuards(t *testing.T) {
 		t.Fatal(err)
 	}
 	source.Run("export", offline, "--data-dir", c.Nodes[0].Data)
-	rig.WantFields(t, source.Run("import", "jsonl", online, "--dry-run"), "label: order=1\nguard: once_per order, under the name POST /pay\ndeclined: yes\nallowed: an operator")
+	rig.WantFields(t, source.Run("import", "jsonl", online, "--dry-run"), "label: order=1\nguard: once_per order, under the name POST /pay\nstanding: It counts as declined\nstanding: An operator allowed")
 
 	running := []string{"import", "csv", rig.WriteFile(t, "key,status,response\nunknown,pending,\n"), "--for=middleware", "--scope=", "--account=acme"}
 	for name, steps := range map[string][][]string{

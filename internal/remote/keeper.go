@@ -168,6 +168,9 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	if r.Exact {
 		query.Set("exact", "true")
 	}
+	if r.Released {
+		query.Set("released", "true")
+	}
 	if r.Unfinished {
 		query.Set("unfinished", "true")
 	}

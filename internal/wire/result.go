@@ -16,13 +16,18 @@ type recordBody struct {
 	Scope   string         `json:"scope"`
 	Tenant  string         `json:"tenant"`
 	State   state          `json:"state"`
-	Details *recordDetails `json:",embed"` // nil if the record is absent
+	Details *recordDetails `json:",embed"` // nil if the record is absent, and has no attempts
+
+	// Only a list has these.
+	ResponseStatus  int              `json:"response_status,omitzero"`
+	Result          string           `json:"result,omitzero"`
+	EarlierAttempts []admin.Sentence `json:"earlier_attempts,omitempty"`
 }
 
 type recordDetails struct {
 	Fingerprint       string            `json:"fingerprint"`
 	Attempt           uint32            `json:"attempt"`
-	Token             uint64            `json:"token"`
+	Token             uint64            `json:"token,omitzero"`
 	Owner             string            `json:"owner"`
 	Route             string            `json:"route,omitzero"`
 	Request           string            `json:"request,omitzero"`
@@ -62,8 +67,8 @@ type recordDetails struct {
 }
 
 func newRecord(r onced.Record) *recordBody {
-	b := &recordBody{Key: string(r.Key), Scope: r.Scope, Tenant: r.Tenant, State: state(r.State)}
-	if r.State != onced.StateAbsent {
+	b := &recordBody{Key: string(r.Key), Scope: r.Scope, Tenant: r.Tenant, State: state(r.State), ResponseStatus: r.ResponseStatus}
+	if r.State != onced.StateAbsent || len(r.Attempts) > 0 {
 		lease := duration(r.Lease)
 		if r.LeaseExpiresAt == 0 { // the operation has been settled
 			lease = 0
@@ -85,7 +90,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	if b == nil || b.Tenant == "" {
 		return onced.Record{}, errors.New("the response is not a record")
 	}
-	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State)}
+	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State), ResponseStatus: b.ResponseStatus}
 	d := b.Details
 	if d == nil {
 		return r, nil
@@ -131,6 +136,7 @@ func newList(page onced.ListResult) listBody {
 	for i, r := range page.Records {
 		r.Response = nil
 		b.Records[i] = newRecord(r)
+		b.Records[i].Result, b.Records[i].EarlierAttempts = admin.ResultOf(r), admin.EarlierAttempts(r)
 	}
 	return b
 }

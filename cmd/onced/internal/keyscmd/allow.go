@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 )
 
 type keysAllow struct {
@@ -53,7 +54,7 @@ func (c *keysAllow) Run(a *cli.App, parsed *kong.Context) error {
 		return err
 	}
 	return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error {
-		records, err := withValue(ctx, k, value)
+		records, err := withValue(ctx, k, onced.ListRequest{LabelValue: value})
 		if err != nil {
 			return err
 		}
@@ -134,7 +135,7 @@ func (c *keysAllow) allowKey(a *cli.App, parsed *kong.Context) error {
 		case c.IfToken != 0 && c.IfToken != uint64(r.Token):
 			return fmt.Errorf("nothing was changed, because this key has the token %d", r.Token)
 		}
-		g := guardOf(r, cli.MainGuard(r))
+		g := guardOf(r, admin.MainGuard(r))
 		g.members = []onced.Record{r}
 		return c.allow(ctx, a, k, g, []onced.Record{r}) // If it is already allowed, the node says by whom.
 	})

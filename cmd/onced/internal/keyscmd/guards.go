@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/stored"
 )
 
@@ -98,8 +99,9 @@ func isOpen(r onced.Record) bool {
 }
 
 // withValue returns all records that the token can read and that have a label with the value, in the order of their start.
-func withValue(ctx context.Context, k cli.KeyClient, value string) (records []onced.Record, _ error) {
-	r := onced.ListRequest{AllTenants: true, LabelValue: value, Limit: onced.MaxListLimit}
+func withValue(ctx context.Context, k cli.KeyClient, r onced.ListRequest) (records []onced.Record, _ error) {
+	value := r.LabelValue
+	r.AllTenants, r.Limit = true, onced.MaxListLimit
 	for more := true; more; more = r.Cursor != "" {
 		page, err := listReadable(ctx, k, &r)
 		if err != nil {
@@ -125,7 +127,7 @@ func blockersOf(ctx context.Context, k cli.KeyClient, g *guardUse) ([]onced.Reco
 	if _, erased := onced.LabelDigests(g.value); erased {
 		return nil, errors.New("the value is erased; if you know it, run onced keys list --label")
 	}
-	records, err := withValue(ctx, k, g.value)
+	records, err := withValue(ctx, k, onced.ListRequest{LabelValue: g.value})
 	records = slices.DeleteFunc(records, func(r onced.Record) bool { return !stored.InService(r.Tenant, g.service) })
 	blocks := map[onced.ID]bool{}
 	isShared := func(r onced.Record) bool {
@@ -152,7 +154,7 @@ func ifPayable(records ...onced.Record) string {
 // noteOpenedGuard says what it means for other keys that a record is deleted. verb is "has opened" or "would open".
 func noteOpenedGuard(w io.Writer, r onced.Record, verb string) {
 	if r.Blocks() {
-		g := cli.MainGuard(r)
+		g := admin.MainGuard(r)
 		fmt.Fprintf(w, "note: deleting this record also %s the guard %s: a new key for %s can run%s, unless another key blocks it\n",
 			verb, cli.Printable(g.Name), cli.LabelText(r.Subject, g.Label), ifPayable(r))
 	}

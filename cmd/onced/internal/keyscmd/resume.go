@@ -111,26 +111,26 @@ func stopReason(r onced.Record) onced.StopReason {
 	return r.Operation.Stopped
 }
 
-// printNamedAdvice prints how an interrupted named operation goes on, and the command that it needs.
-func printNamedAdvice(row func(name, value string), r onced.Record, h admin.KeyHistory, now time.Time) {
+// namedAdvice returns the commands that an interrupted named operation needs.
+func namedAdvice(r onced.Record, h admin.KeyHistory, now time.Time) (lines []string) {
 	stopped := r.Operation.Stopped
-	row("next", cli.OneLine(admin.UnknownAdvice(stopped)))
 	if strings.Contains(r.UnknownReason, "result was not kept") { // All clients say so. The history has no responses.
-		row("", lostResultAdvice(r.ID, "NAME"))
+		lines = append(lines, lostResultAdvice(r.ID, "NAME"))
 	}
 	if stopped == "" || stopped == onced.StoppedUnclaimed {
-		return
+		return lines
 	}
 	needsResume := stopped != onced.StoppedByErasure
 	for _, s := range h.Steps {
 		if s.Record.State == onced.StateUnknown && (s.Record.Lookup == nil || stopped == onced.StoppedByAge) {
 			// An imported step does not name its operation, and no retry gets to a lookup.
 			s.Record.Step, s.Record.Lookup = &onced.Step{Name: s.Name, Scope: r.Scope, Key: r.Key}, nil
-			row("", stepAdvice(s.Record, now))
+			lines = append(lines, stepAdvice(s.Record, now))
 			needsResume = needsResume && stopped != onced.StoppedByStep
 		}
 	}
 	if needsResume {
-		row("", "to resume it, run "+keyCommand("resume", r.ID, " --reason TEXT"))
+		lines = append(lines, "to resume it, run "+keyCommand("resume", r.ID, " --reason TEXT"))
 	}
+	return lines
 }

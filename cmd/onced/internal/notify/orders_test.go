@@ -114,7 +114,7 @@ func TestErasureOfOrder(t *testing.T) {
 		"its account":     {onced.EraseRequest{AllTenants: true, Account: "guest", Everything: true}, "lost lost"},
 		"its other label": {onced.EraseRequest{AllTenants: true, Label: "customer", LabelValue: "c-refused"}, "lost lost"},
 		"part":            {onced.EraseRequest{Tenant: "guest", LabelValue: "A-1042"}, "lost lost"},
-		"released key":    {onced.EraseRequest{AllTenants: true, LabelValue: "c-lost"}, "refused"},
+		"released key":    {onced.EraseRequest{AllTenants: true, LabelValue: "c-lost"}, ""},
 		"success":         {onced.EraseRequest{Tenant: "acme", Key: "paid"}, ""},
 		"order":           {onced.EraseRequest{AllTenants: true, Label: "order", LabelValue: "shop/A-1042"}, ""},
 		"another account": {onced.EraseRequest{AllTenants: true, Account: "other", LabelValue: "A-1042"}, all},

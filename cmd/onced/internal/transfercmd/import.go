@@ -424,7 +424,7 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 	}
 	for _, e := range samples {
 		fmt.Fprintf(w, "%s\n  tenant %s, scope %q, key %q\n  %s\n", e.Name, e.Item.Tenant, e.Item.Scope, e.Item.Key, describeItem(e.Item))
-		cli.PrintSubject(onced.Record{State: e.Item.State, Subject: e.Item.Subject, Declined: e.Item.Declined, Allowed: e.Item.Allowed, OrderStatus: e.Item.OrderStatus}, "",
+		cli.PrintSubject(onced.Record{State: e.Item.State, Subject: e.Item.Subject, Declined: e.Item.Declined, Allowed: e.Item.Allowed, OrderStatus: e.Item.OrderStatus},
 			func(name, value string) { fmt.Fprintf(w, "  %s: %s\n", name, value) })
 	}
 	n := terminal.Thousands
