@@ -44,6 +44,8 @@ type Record struct {
 	Checkpoint []byte    // JSON that the holder left for the next attempt; can be nil
 	Response   *Response // nil if the operation is not completed, or if the call does not return responses
 
+	ResponseStatus int // only in a list, which has no Response
+
 	Lookup *Lookup  // of the current reservation; nil if it has none, and after the completion
 	Step   *Step    // nil unless the record is a step. Its ExpiresAt is 0 until its operation is completed.
 	Steps  []string // the names of the operation's steps, in the order of their start
@@ -63,6 +65,9 @@ type Record struct {
 	// OrderStatus is OrderPaid if the lookup of the order has completed the record, which then has no response to replay. It is
 	// OrderFailed if the record no longer blocks its order, although it is not Declined. Otherwise, it is "".
 	OrderStatus OrderStatus
+	// Unconfirmed means that the OrderStatus is OrderPaid, and that an operator still has to check the order, because the rest of
+	// its handler may not have run. Until then, the record does not expire, and ExpiresAt is 0 (spec §3.19).
+	Unconfirmed bool
 	// WouldRefuse is the refusal of a guard that the reserve has overridden with ObserveGuards, or "".
 	WouldRefuse Code
 	Repeats     *Repeat // only in a list by label; see MarkRepeats

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -39,9 +40,12 @@ func TestRecordOf(t *testing.T) {
 	now := fullRow.LeaseUntil
 	record := fsm.RecordOf(testID("k"), &unknown, now)
 	record.Unfinished = fsm.RecordOf(testID("k"), &fsm.Row{Phase: fsm.PhaseUnknown, Extra: guardedRow.Extra}, now).Unfinished // No erased row is.
+	paid := fullRow
+	paid.Extra = &fsm.Extra{Standing: fsm.Standing{OrderPaid: true}}
+	record.Unconfirmed = fsm.RecordOf(testID("k"), &paid, now).Unconfirmed
 	other := reflect.ValueOf(record)
 	for field, value := range reflect.ValueOf(fsm.RecordOf(testID("k"), &fullRow, now)).Fields() {
-		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && field.Name != "Response" && field.Name != "Repeats" { // Others set these.
+		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && !slices.Contains([]string{"Response", "ResponseStatus", "Repeats"}, field.Name) { // Others set these.
 			t.Errorf("neither a completed nor an unknown record has the field %s", field.Name)
 		}
 	}

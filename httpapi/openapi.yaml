@@ -254,7 +254,8 @@ paths:
       summary: Settle a record whose outcome is unknown.
       description: |
         An operation that has started a step can only be settled as `completed`, and only after its unknown steps are
-        settled. The call is audited, and the cluster stores the change as a decision.
+        settled. The result of a named operation, a step, or `once` needs a 2xx status and a body in JSON. With a `token`, the
+        call is safe to repeat (§3.9). It is audited, and the cluster stores the change as a decision.
       requestBody:
         required: true
         content:
@@ -279,7 +280,7 @@ paths:
       tags: [operator]
       summary: Make the guards ignore a `completed` or `expired` record, so that another key for the same value can run (§3.16).
       description: |
-        The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or
+        The record still replays. The call is safe to repeat with the same reason, and fails with `invalid_request` if the record has no guard or
         was declined. It is audited, and the cluster stores the change as a decision.
         A key that is only remembered (§3.21) is forgotten instead, and the result has the state `absent`.
       requestBody:
@@ -296,6 +297,31 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/AllowRefused'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/keys/{key}/check:
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    post:
+      operationId: check
+      tags: [operator]
+      summary: Mark an unconfirmed order as checked, which ends its alert and allows no payment (§3.19).
+      description: |
+        The record then blocks its order for one more retention period. The call is safe to repeat with the same reason, and
+        needs feature level 14. It is audited, and the cluster stores the change as a decision.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Allow'}
+            examples:
+              check: {value: {reason: the order has shipped, token: 1}}
+      responses:
+        '200': {$ref: '#/components/responses/Settled'}
+        '400': {$ref: '#/components/responses/BadKeyCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/CheckRefused'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}:
@@ -350,6 +376,8 @@ paths:
         - {name: label, in: query, description: The name of the label with `label_value`. The default is any label., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
         - {name: account, in: query, description: 'With `all_tenants`, only the tenants that a gateway or a middleware has derived from this account.', schema: {type: string, minLength: 1}, example: ann@example.com}
         - {name: unfinished, in: query, description: Only unfinished operations (§3.14)., schema: {type: boolean, default: false}, example: true}
+        - {name: unconfirmed, in: query, description: Only unconfirmed orders (§3.19). Requires the role `operator` or `support`., schema: {type: boolean, default: false}, example: true}
+        - {name: released, in: query, description: 'Also lists the unused keys that have attempts (§3.15), as `absent`.', schema: {type: boolean, default: false}, example: true}
         - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. An unused key that has attempts is listed as `absent`. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
@@ -1327,12 +1355,16 @@ components:
       x-codes: [stale_token, already_completed, outcome_unknown, route_changed]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     ResolveRefused:
-      description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, or one of its steps is unknown.
+      description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, someone else has decided, or one of its steps is unknown.
       x-codes: [request_in_progress, already_completed, stale_token, outcome_unknown]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     AllowRefused:
-      description: The record is not settled, or has another token.
+      description: The record is not settled, has another token, or someone else has decided.
       x-codes: [request_in_progress, outcome_unknown, stale_token]
+      content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
+    CheckRefused:
+      description: The record is not unconfirmed, has another token, or someone else has decided.
+      x-codes: [stale_token]
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     MarkerChanged:
       description: The application has set the key again.
@@ -1762,7 +1794,7 @@ components:
       properties:
         lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires.}
     Record:
-      description: What the cluster holds for one key. If its state is `absent`, it has only the required fields.
+      description: What the cluster holds for one key. If its state is `absent`, it has only the required fields, unless a list shows its attempts.
       type: object
       required: [key, scope, tenant, state]
       properties:
@@ -1810,6 +1842,7 @@ components:
         declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
         pays: {$ref: '#/components/schemas/OrderGuard', description: Present if the operation pays an order (§3.19).}
         order_status: {$ref: '#/components/schemas/OrderStatus'}
+        unconfirmed: {type: boolean, description: 'An operator still has to check the paid order (§3.19). From feature level 14, the record then has no `expires_at`.'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content (§3.17).}
@@ -1817,6 +1850,28 @@ components:
         blocks: {type: boolean, description: A guard refuses other keys because of this record.}
         would_refuse: {type: string, x-extensible-enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
         repeats: {$ref: '#/components/schemas/RecordRepeats'}
+        response_status: {type: integer, format: int64, description: The status of the stored response. Only in a list.}
+        result: {type: string, description: 'The state for people, such as `declined` or `succeeded`. Only in a list.'}
+        earlier_attempts: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: The earlier attempts that may have run. Only in a list.}
+    Sentence:
+      description: A text for people, which can change in any release.
+      type: object
+      required: [text]
+      properties:
+        text: {type: string, description: 'It can have the placeholders `{time}` and `{value}`.'}
+        time: {$ref: '#/components/schemas/Time', description: 'Replaces `{time}`.'}
+        value: {type: string, description: 'Replaces `{value}`. It can be the text of a user.'}
+    Story:
+      description: What the console and the commands say about a key.
+      type: object
+      required: [result, headline, retry]
+      properties:
+        result: {type: string, description: As in a list.}
+        headline: {$ref: '#/components/schemas/Sentence', description: What has happened.}
+        details: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: The doubts and the reasons.}
+        retry: {$ref: '#/components/schemas/Sentence', description: What a retry does now.}
+        block: {$ref: '#/components/schemas/Sentence', description: 'Which keys it blocks, and until when.'}
+        standing: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: 'Why guards ignore it, or have not stopped it.'}
     RecordOperation:
       description: Present for a named operation that has not ended (§3.20).
       type: object
@@ -1881,6 +1936,7 @@ components:
         declined: {type: boolean, description: 'The operation had no effect. Guards count a completed item unless it is `declined` or `allowed`, whatever its status.'}
         pays: {$ref: '#/components/schemas/OrderGuard', description: The order that the operation pays (§3.19).}
         order_status: {$ref: '#/components/schemas/OrderStatus', description: As in a record.}
+        checked: {type: boolean, description: 'An operator has checked the order. Otherwise, a completed record with the `order_status` `paid` is unconfirmed.'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         value: {type: string, description: Makes the item a value of the Redis port.}
         value_base64: {type: string, contentEncoding: base64, description: The same for a value that is not UTF-8.}
@@ -1912,6 +1968,7 @@ components:
       required: [replays]
       properties:
         replays: {$ref: '#/components/schemas/Replays'}
+        story: {$ref: '#/components/schemas/Story'}
         attempts: {$ref: '#/components/schemas/Attempts', description: The attempts that may have run (§3.15).}
         remembered:
           type: array
@@ -1926,6 +1983,7 @@ components:
             required: [name, record, attempts]
             properties:
               name: {type: string, description: The name of the step.}
+              state: {type: string, description: Its state for people.}
               record: {$ref: '#/components/schemas/Record', description: The record of the step.}
               attempts: {$ref: '#/components/schemas/Attempts', description: The attempts of the step.}
         decisions:
@@ -1971,7 +2029,7 @@ components:
       properties:
         at: {$ref: '#/components/schemas/Time', description: When the operator decided.}
         who: {type: string, description: The name of the operator's API token.}
-        action: {type: string, x-extensible-enum: [completed, released, deleted, allowed, erased, resumed], description: What the operator did.}
+        action: {type: string, x-extensible-enum: [completed, released, deleted, allowed, checked, erased, resumed], description: What the operator did.}
         reason: {type: string, description: The reason that the operator gave.}
         tenant: {type: string, description: 'Together, they identify the record.'}
         scope: {type: string, description: 'Together, they identify the record.'}
@@ -2043,12 +2101,16 @@ components:
         declined: {type: boolean}
         pays: {$ref: '#/components/schemas/OrderGuard'}
         order_status: {$ref: '#/components/schemas/OrderStatus'}
+        unconfirmed: {type: boolean}
         allowed: {type: boolean}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased_at: {$ref: '#/components/schemas/Time'}
         tombstone_until: {$ref: '#/components/schemas/Time'}
         blocks: {type: boolean}
         repeats: {$ref: '#/components/schemas/RecordRepeats'}
+        response_status: {type: integer, format: int64, description: The status of the stored response. Only in a list.}
+        result: {type: string, description: 'The state for people, such as `declined` or `succeeded`. Only in a list.'}
+        earlier_attempts: {type: array, items: {$ref: '#/components/schemas/Sentence'}, description: The earlier attempts that may have run. Only in a list.}
         type: {type: string}
         title: {type: string}
         detail: {type: string}

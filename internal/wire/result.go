@@ -16,13 +16,18 @@ type recordBody struct {
 	Scope   string         `json:"scope"`
 	Tenant  string         `json:"tenant"`
 	State   state          `json:"state"`
-	Details *recordDetails `json:",embed"` // nil if the record is absent
+	Details *recordDetails `json:",embed"` // nil if the record is absent, and has no attempts
+
+	// Only a list has these.
+	ResponseStatus  int              `json:"response_status,omitzero"`
+	Result          string           `json:"result,omitzero"`
+	EarlierAttempts []admin.Sentence `json:"earlier_attempts,omitempty"`
 }
 
 type recordDetails struct {
 	Fingerprint       string            `json:"fingerprint"`
 	Attempt           uint32            `json:"attempt"`
-	Token             uint64            `json:"token"`
+	Token             uint64            `json:"token,omitzero"`
 	Owner             string            `json:"owner"`
 	Route             string            `json:"route,omitzero"`
 	Request           string            `json:"request,omitzero"`
@@ -57,12 +62,13 @@ type recordDetails struct {
 	ErasedAt          onced.Instant     `json:"erased_at,omitzero"`
 	ErasedLabels      labels            `json:"erased_labels,omitzero"`
 	OrderStatus       onced.OrderStatus `json:"order_status,omitzero"`
+	Unconfirmed       bool              `json:"unconfirmed,omitzero"`
 	TombstoneUntil    onced.Instant     `json:"tombstone_until,omitzero"`
 }
 
 func newRecord(r onced.Record) *recordBody {
-	b := &recordBody{Key: string(r.Key), Scope: r.Scope, Tenant: r.Tenant, State: state(r.State)}
-	if r.State != onced.StateAbsent {
+	b := &recordBody{Key: string(r.Key), Scope: r.Scope, Tenant: r.Tenant, State: state(r.State), ResponseStatus: r.ResponseStatus}
+	if r.State != onced.StateAbsent || len(r.Attempts) > 0 {
 		lease := duration(r.Lease)
 		if r.LeaseExpiresAt == 0 { // the operation has been settled
 			lease = 0
@@ -71,7 +77,8 @@ func newRecord(r onced.Record) *recordBody {
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
-			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject), r.OrderStatus, 0}
+			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject),
+			r.OrderStatus, r.Unconfirmed, 0}
 		if r.ExpiresAt != 0 && r.Tombstone > 0 {
 			b.Details.TombstoneUntil = min(r.ExpiresAt.Add(r.Tombstone), admin.MaxInstant)
 		}
@@ -83,7 +90,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	if b == nil || b.Tenant == "" {
 		return onced.Record{}, errors.New("the response is not a record")
 	}
-	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State)}
+	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State), ResponseStatus: b.ResponseStatus}
 	d := b.Details
 	if d == nil {
 		return r, nil
@@ -97,6 +104,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.CompletedAt, r.ExpiresAt, r.ErasedAt, r.OrderStatus = d.CompletedAt, d.ExpiresAt, d.ErasedAt, d.OrderStatus
 	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Operation, d.Attempts
 	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.withErased(d.ErasedLabels), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
+	r.Unconfirmed = d.Unconfirmed
 	r.Tombstone = max(d.TombstoneUntil, d.ExpiresAt).Sub(d.ExpiresAt)
 	var err error
 	r.Response, err = d.Response.response()
@@ -128,6 +136,7 @@ func newList(page onced.ListResult) listBody {
 	for i, r := range page.Records {
 		r.Response = nil
 		b.Records[i] = newRecord(r)
+		b.Records[i].Result, b.Records[i].EarlierAttempts = admin.ResultOf(r), admin.EarlierAttempts(r)
 	}
 	return b
 }

@@ -34,7 +34,7 @@ func (c *keysResume) Run(a *cli.App, parsed *kong.Context) error {
 	case err != nil:
 		return err
 	case strings.TrimSpace(c.Reason) == "" && !c.DryRun:
-		return cli.Refuse(errors.New("--reason: the flag is required, and its text must not be empty"))
+		return errNoReason
 	case c.Key == nil:
 		return c.WithService(a, func(ctx context.Context, k cli.KeyClient) error { return c.resumeMany(ctx, a, k) })
 	case c.AllTenants || c.Route != "":
@@ -69,7 +69,7 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 		return err
 	}
 	if r, err = k.Resolve(ctx, onced.ResolveRequest{ID: id, Token: r.Token, Resume: true, Reason: c.Reason}); err != nil {
-		return err
+		return explainLost(err)
 	}
 	history, _ := fullHistory(ctx, k, id) // Without it, only the states of the steps are missing.
 	return printRecord(a, &c.ClusterFlags, r, history)
@@ -111,26 +111,26 @@ func stopReason(r onced.Record) onced.StopReason {
 	return r.Operation.Stopped
 }
 
-// printNamedAdvice prints how an interrupted named operation goes on, and the command that it needs.
-func printNamedAdvice(row func(name, value string), r onced.Record, h admin.KeyHistory, now time.Time) {
+// namedAdvice returns the commands that an interrupted named operation needs.
+func namedAdvice(r onced.Record, h admin.KeyHistory, now time.Time) (lines []string) {
 	stopped := r.Operation.Stopped
-	row("next", cli.OneLine(admin.UnknownAdvice(stopped)))
 	if strings.Contains(r.UnknownReason, "result was not kept") { // All clients say so. The history has no responses.
-		row("", lostResultAdvice(r.ID, "NAME"))
+		lines = append(lines, lostResultAdvice(r.ID, "NAME"))
 	}
 	if stopped == "" || stopped == onced.StoppedUnclaimed {
-		return
+		return lines
 	}
 	needsResume := stopped != onced.StoppedByErasure
 	for _, s := range h.Steps {
 		if s.Record.State == onced.StateUnknown && (s.Record.Lookup == nil || stopped == onced.StoppedByAge) {
 			// An imported step does not name its operation, and no retry gets to a lookup.
 			s.Record.Step, s.Record.Lookup = &onced.Step{Name: s.Name, Scope: r.Scope, Key: r.Key}, nil
-			row("", stepAdvice(s.Record, now))
+			lines = append(lines, stepAdvice(s.Record, now))
 			needsResume = needsResume && stopped != onced.StoppedByStep
 		}
 	}
 	if needsResume {
-		row("", "to resume it, run "+keyCommand("resume", r.ID, " --reason TEXT"))
+		lines = append(lines, "to resume it, run "+keyCommand("resume", r.ID, " --reason TEXT"))
 	}
+	return lines
 }

@@ -164,7 +164,7 @@ func (s *keySearch) notFound(missing error) error {
 	case s.invalid != nil:
 		return fmt.Errorf("no key was derived from this ID, and %w", s.invalid)
 	default:
-		return suggestFlag(missing)
+		return fmt.Errorf("%w. %s", suggestFlag(missing), admin.NoRecord)
 	}
 	for _, r := range s.matches {
 		s.printMatch(s.app.Stderr, r)
@@ -210,7 +210,7 @@ func (s *keySearch) printMatch(w io.Writer, r onced.Record) {
 	if strings.HasPrefix(string(r.Key), "-") {
 		words = append(words, "--")
 	}
-	state := stateName(r)
+	state := admin.ResultOf(r)
 	if r.State == onced.StateAbsent {
 		state = "no record now, but a history"
 	} else if route := routeOf(r); route != "" {
