@@ -201,7 +201,7 @@ func (c *keysForget) Run(a *cli.App, parsed *kong.Context) error {
 	})
 }
 
-var errNoReason = cli.Refuse(errors.New("--reason: the flag is required, and its text must not be empty"))
+var errNoReason = cli.Refuse(errors.New("--reason: the text must not be empty"))
 
 func checkReason(reason string) error {
 	if len(reason) > onced.MaxReason {
