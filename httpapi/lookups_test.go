@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -91,4 +92,37 @@ func TestInvalidLookupsAndSteps(t *testing.T) {
 			t.Errorf("%s reached the cluster", c.body)
 		}
 	}
+}
+
+// TestWhoMayLookOrdersUp verifies who gets the questions about orders in the background, and who can answer them.
+func TestWhoMayLookOrdersUp(t *testing.T) {
+	ring := &keyring{t: t}
+	shop, shopClient := ring.add("shop", tokens.RoleGateway, ""), ring.add("shop", tokens.RoleClient, "")
+	staging := ring.add("staging", tokens.RoleGateway, "")
+	now := at
+	cfg := secured(ring, fsmtest.NewKeeper(func() onced.Instant { return now }), false)
+	call := func(token, path, body, want string) {
+		t.Helper()
+		if w := do(cfg, "POST", path, body, "Authorization", "Bearer "+token); !strings.Contains(w.Body.String(), want) {
+			t.Fatalf("%s %s: got %d %s, want %s", path, body, w.Code, w.Body, want)
+		}
+	}
+	const reserve = `{"fingerprint":"","timeout":"1s","pays":{"order":7,"lookup":{"name":"orders","input":"seven"}`
+	call(shop, "/v1/keys/k/reserve?scope=s", reserve+`}}`, `"token":1`)
+	call(shop, "/v1/keys/k/reserve?scope=s", reserve+`,"answer":{"token":1,"status":"unpaid"}}}`, `"token":2`)
+	now = now.Add(time.Minute)
+
+	const poll = `{"name":"orders","order":"payment"}`
+	call(shopClient, "/v1/lookups", poll, "requires a token with the role gateway")
+	call(staging, "/v1/lookups", poll, `"questions":[]`)
+	call(shop, "/v1/lookups", `{"name":"orders","scope":"s"}`, `"questions":[]`)
+	call(shop, "/v1/lookups", `{"order":"payment","scope":"s","key":"k","token":2}`, `"questions":[]`) // No gateway has sent it.
+	call(shop, "/v1/lookups", poll, `"order":true,"input":"seven"`)
+
+	const answer = "/v1/keys/k/answer?scope=s"
+	call(shopClient, answer, `{"token":3,"order_status":"paid"}`, "requires a token with the role gateway")
+	call(shop, answer, `{"token":3,"order_status":"done"}`, "expected paid, unpaid")
+	call(shop, answer, `{"token":3,"order_status":"paid","outcome":"unknown"}`, "cannot have")
+	call(shop, answer, `{"token":3,"outcome":"not_executed"}`, "stale_token")
+	call(shop, answer, `{"token":3,"order_status":"paid"}`, `"unconfirmed":true`)
 }

@@ -1505,6 +1505,15 @@ components:
         probes: {type: boolean, description: Says that the caller looks up an unknown outcome of this key by itself. The reserve of such a key then fails with `outcome_unknown`.}
         within: {$ref: '#/components/schemas/Duration', description: 'For the step that pays: how long after the call of its named operation a resume may still start the step (§3.20). The default is `1h`.'}
         answer: {$ref: '#/components/schemas/PaymentAnswer'}
+        lookup: {$ref: '#/components/schemas/OrderLookup'}
+    OrderLookup:
+      description: Says who looks the order up in the background if this attempt is interrupted.
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {$ref: '#/components/schemas/Name', description: The name with which those callers get their questions.}
+        input: {type: string, description: Is handed back in each question. It must name the order. At most 16 KiB.}
     PaymentAnswer:
       description: The answer to a question about the order.
       type: object
@@ -1602,17 +1611,19 @@ components:
         account: {type: string, description: As in the reserve.}
         request: {type: string, description: As in the reserve.}
         within: {$ref: '#/components/schemas/Duration', description: The time limit of the lookup.}
-        order: {type: boolean, description: 'The question is about the order of `pays` (§3.19). Its answer is the `pays.answer` of the next reserve.'}
-        input: {type: string, description: 'The question offers a named operation with this input (§3.20). Send no answer. Instead, reserve the key with `"operation": {"name": "shop/checkout", "resume": 18}`.'}
+        order: {type: boolean, description: 'The question is about the order of `pays` (§3.19). Its answer is the `pays.answer` of the next reserve, or in the background, an `order_status`.'}
+        input: {type: string, description: 'With `order`, that of `pays.lookup`. Otherwise, the question offers a named operation with this input (§3.20). Send no answer. Instead, reserve the key with `"operation": {"name": "shop/checkout", "resume": 18}`.'}
     Answer:
       type: object
       additionalProperties: false
-      required: [token, outcome]
+      required: [token]
       properties:
         token: {$ref: '#/components/schemas/Token', description: The token of the question.}
         outcome: {type: string, enum: [executed, not_executed, unknown], description: '`executed` if the operation happened, `not_executed` if it did not, and `unknown` if the lookup could not tell.'}
         response: {$ref: '#/components/schemas/Response', description: 'The response that duplicates get. Required for `executed`, and valid only for it.'}
         reason: {type: string, description: "Why the lookup could not tell, for the node's log. At most 1 KiB."}
+        order_status: {type: string, enum: [paid, unpaid, failed, pending, unknown, denied], description: Replaces `outcome` for a question about an order.}
+        proof: {type: boolean, description: 'With `order_status`: as in `pays`.'}
     Attempts:
       description: |
         An array of the attempts that may have run, oldest first. It is missing in the usual case of one attempt that its
@@ -2519,12 +2530,14 @@ components:
     QuestionsRequest:
       type: object
       additionalProperties: false
-      required: [name]
       properties:
-        name: {$ref: '#/components/schemas/Name', description: 'The `name` of the lookup, as in the reserves.'}
+        name: {$ref: '#/components/schemas/Name', description: 'The `name` of the lookup, as in the reserves. Required without `key`.'}
         scope: {$ref: '#/components/schemas/Scope', description: The scope of the keys.}
         limit: {type: integer, format: int32, minimum: 1, maximum: 100, description: How many questions to return. The default is `8`.}
         operations: {type: boolean, description: Says that `name` is that of a named operation. Each question then offers an operation that is due for a resume (§3.20).}
+        order: {$ref: '#/components/schemas/Name', description: 'The `name` in `pays`. Requests questions about such orders, in all scopes (§3.19). Requires the `gateway` or `operator` role.'}
+        key: {type: string, description: 'With `order`, a gateway names the key whose order it wants to look up.'}
+        token: {$ref: '#/components/schemas/Token', description: The token of that key's unknown attempt.}
     ImportRequest:
       type: object
       additionalProperties: false

@@ -86,10 +86,8 @@ func (s site) wantSettled(t *testing.T, orders []string) {
 		return nil
 	}))
 	listed := map[string]bool{}
-	for _, r := range s.records(t, onced.ListRequest{}) {
-		if r.OrderStatus == onced.OrderPaid {
-			listed[r.Subject.Labels["order"]] = true
-		}
+	for _, r := range s.records(t, onced.ListRequest{Unconfirmed: true}) {
+		listed[r.Subject.Labels["order"]] = true
 	}
 	for _, order := range orders {
 		if charges := len(s.bank.read(order).charges); listed[order] != (charges == 1) {

@@ -39,13 +39,13 @@ const (
 	sharedTimeout = 30 * time.Second
 )
 
-// serviceToken returns a service's token with the role gateway or client. Both have the tenant default.
+// serviceToken returns a service's token with the role gateway, client, or support. All have the tenant default.
 func serviceToken(service, role string) string { return "onced_" + service + "_" + role }
 
 func sharedSettings(t *testing.T) config.Serve {
 	lines := []string{tokens.Credential{Name: "operator", Tenant: "default", Roles: tokens.AllRoles}.Line(operatorToken)}
 	for _, service := range sharedServices {
-		for _, role := range []tokens.Roles{tokens.RoleGateway, tokens.RoleClient} {
+		for _, role := range []tokens.Roles{tokens.RoleGateway, tokens.RoleClient, tokens.RoleSupport} {
 			c := tokens.Credential{Name: markOf(service) + "-" + role.String(), Tenant: onced.FullTenant(service, "default"), Roles: role}
 			c.Creates = service != onced.DefaultService
 			lines = append(lines, c.Line(serviceToken(service, role.String())))
