@@ -113,3 +113,27 @@ const scrolling = `[...document.querySelectorAll('html, html :not(.dump)')].filt
 	(e === document.documentElement || /auto|scroll/.test(getComputedStyle(e).overflowX))).map(e => e.outerHTML.slice(0, 100))`
 
 var controlRoles = []string{`"button"`, `"checkbox"`, `"link"`, `"radio"`, `"searchbox"`, `"spinbutton"`, `"textbox"`}
+
+func TestSkipLink(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	b.signIn(c.URLs()[0]+"/ui/#unknown", c.operator)
+	b.waitText("h1", "No unknown outcomes")
+	b.run(chromedp.Focus(chromedp.CSS(".skip")))
+	b.press(kb.Enter)
+	if got := evaluate[string](b, "location.hash + ' ' + document.activeElement.id"); got != "#unknown main" {
+		t.Errorf("the page and the focus are %q", got)
+	}
+}
+
+func TestLongAccount(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	account := strings.Repeat("0123456789", 6)
+	c.payUnknown(c.Nodes[0], account, "order-1")
+	b.signIn(c.URLs()[0], c.operator)
+	b.lookUp("order-1")
+	b.waitText(".eyebrow", account)
+	b.checkPage("key")
+	b.lookUp(account)
+	b.waitText("h1", "1 operation of the account")
+	b.checkPage("account")
+}

@@ -338,7 +338,7 @@ type device struct {
 }
 
 var (
-	phone   = device{"phone", 390, 844}
+	phone   = device{"phone", 375, 812}
 	desktop = device{"desktop", 1280, 800}
 )
 

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/reports"
 )
 
 // TestFailover watches a cluster while its leader is killed.
@@ -51,8 +54,8 @@ func TestHeadline(t *testing.T) {
 
 // JavaScript expressions about the chart of the requests.
 const (
-	requests  = "document.querySelector('.area.green').getAttribute('d')"
-	executing = "document.querySelector('.legend .green output').value > 0"
+	requests  = "document.querySelector('.area.gray').getAttribute('d')"
+	executing = "document.querySelector('.legend .gray output').value > 0"
 )
 
 // TestNodeFails kills the node that serves the page.
@@ -89,4 +92,34 @@ func (c *cluster) startLoad(n *harness.Node) {
 		cancel()
 		<-stopped
 	})
+}
+
+// TestChartOfUnknownOutcomes verifies that requests whose outcome is lost do not look like successes.
+func TestChartOfUnknownOutcomes(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	b.signIn(c.URLs()[0], c.operator)
+	b.waitTexts(".legend .red", "Unknown 0")
+	c.leaveUnknown("order-", payRoute, 30)
+	b.waitTexts(".legend .red", "Unknown 30")
+	b.waitText(".legend .gray", "Started")
+	b.screenshot("chart")
+}
+
+// TestHintsOnPhone verifies that the hints leave room for the figures on a phone's first screen.
+func TestHintsOnPhone(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	var warnings []reports.Warning
+	for i := range 4 {
+		warnings = append(warnings, reports.Warning{Kind: "pattern", Subject: fmt.Sprintf("POST /shops/%d/orders/:id/pay", i)})
+	}
+	c.must(c.Report(t.Context(), reports.Report{Warnings: warnings}))
+	b.run(chromedp.EmulateViewport(phone.width, phone.height))
+	b.signIn(c.URLs()[0], c.operator)
+	b.waitText(".health summary", "4 hints")
+	if !evaluate[bool](b, "document.querySelector('.figures').getBoundingClientRect().bottom < innerHeight") {
+		t.Error("the figures are not on the first screen")
+	}
+	b.screenshot("hints")
+	b.click(".health summary", "4 hints")
+	b.waitText(".health li", "POST /shops/3/orders/:id/pay")
 }

@@ -1,6 +1,11 @@
 package browsertest
 
 import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -60,4 +65,52 @@ func (c *cluster) store(key string, response onced.Response) {
 	c.must(err)
 	_, err = c.Complete(c.t.Context(), onced.CompleteRequest{ID: id, Token: reservation.Record.Token, Response: &response})
 	c.must(err)
+}
+
+// TestEncodedResponses shows bodies that are compressed, binary, or written from right to left.
+func TestEncodedResponses(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	b.signIn(c.URLs()[0], c.operator)
+	show := func(key string, body []byte, headers ...onced.Header) {
+		c.store(key, onced.Response{Status: 200, Headers: headers, Body: body})
+		b.lookUp(key)
+		b.waitText(".answer code", key)
+	}
+	compress := func(text string) []byte {
+		var compressed bytes.Buffer
+		w := gzip.NewWriter(&compressed)
+		_, err := io.WriteString(w, text)
+		c.must(errors.Join(err, w.Close()))
+		return compressed.Bytes()
+	}
+	gzipped := onced.Header{Name: "Content-Encoding", Value: "gzip"}
+
+	show("compressed", compress(`{"id":"ch_1"}`), gzipped)
+	b.waitTexts("pre", "{\n  \"id\": \"ch_1\"\n}")
+	b.screenshot("gzip")
+	show("huge", compress(strings.Repeat("0", 9<<20)), gzipped)
+	b.waitText(".response", "is damaged, too large")
+	b.waitText("pre.dump", "1f 8b")
+	show("long", bytes.Repeat([]byte{0xff}, 5000))
+	b.waitText(".response", "These are the first 4,096 of 5,000 bytes.")
+
+	show("hebrew", []byte(`{"שם":"דוד"}`))
+	b.waitText("pre", "דוד")
+	if name, value := b.leftOf("pre", "שם"), b.leftOf("pre", "דוד"); name >= value {
+		t.Errorf("the name begins at %v pixels, and its value at %v", name, value)
+	}
+	b.screenshot("hebrew")
+}
+
+// leftOf returns the horizontal position of a text within the element that matches the CSS selector.
+func (b *browser) leftOf(selector, text string) float64 {
+	b.t.Helper()
+	return evaluate[float64](b, fmt.Sprintf(`((selector, text) => {
+		const nodes = document.createTreeWalker(document.querySelector(selector), NodeFilter.SHOW_TEXT);
+		while (!nodes.nextNode().data.includes(text));
+		const range = new Range(), start = nodes.currentNode.data.indexOf(text);
+		range.setStart(nodes.currentNode, start);
+		range.setEnd(nodes.currentNode, start + text.length);
+		return range.getBoundingClientRect().left;
+	})(%q, %q)`, selector, text))
 }

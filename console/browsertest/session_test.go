@@ -30,3 +30,26 @@ func TestLinkWhileSigningIn(t *testing.T) {
 	b.run(chromedp.SendKeys(tokenField, c.operator+"\r"))
 	b.waitText("nav [aria-current]", "Unknown outcomes")
 }
+
+// TestSignOut signs out in one of two tabs while the node is down.
+func TestSignOut(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	n := c.Nodes[0]
+	c.store("order-1", *newResponse(`{"card":"4242"}`))
+	b.signIn(c.URLs()[0], c.operator)
+	other := b.newTab()
+	other.run(chromedp.Navigate(c.URLs()[0] + "/ui/#key?key=order-1"))
+	other.waitText(".response", "4242")
+	n.Kill()
+	evaluate[chromedp.Void](b, "document.querySelector('#account button').click()") // The tab is in the background.
+	b.waitText("h1", "Sign in")
+	other.waitText("h1", "Sign in")
+	if evaluate[bool](other, "/4242|order-1/.test(document.documentElement.textContent + document.querySelector('#search input').value)") {
+		t.Error("the other tab still has the key or its response")
+	}
+
+	c.must(n.Start())
+	c.must(c.WaitReady(t.Context(), n))
+	other.run(chromedp.Reload())
+	other.waitText("h1", "Sign in")
+}

@@ -105,7 +105,9 @@ func TestSettleTooLate(t *testing.T) {
 	b.click("dialog label", "No, it did not happen")
 	b.fill("reason", "no charge at the bank")
 	b.click("dialog button", "Release 1 key")
-	b.waitText("dialog [role=alert]", "the outcome has already been settled, or a new attempt has started")
+	b.waitText(report, "Nothing was changed for 1 key:\norder-2001")
+	b.waitText(report, "The record has changed")
+	b.waitTexts("dialog button, dialog input", "Close") // No key is left to submit.
 	if rec := c.record("acme", "order-2001"); rec.State != onced.StateUnknown {
 		t.Errorf("the state of the new attempt is %s", rec.State)
 	}

@@ -2,8 +2,9 @@
 
 import {element, plural} from './dom.js';
 import {get, keyPath, post} from './api.js';
+import {askDecision} from './decision.js';
 import {guardedThing, guardsOf} from './guards.js';
-import {keyLink, summary} from './records.js';
+import {keyLink} from './records.js';
 import {inService, ownerOf, serviceOf} from './services.js';
 
 /** @typedef {import('./guards.js').Operation} Operation */
@@ -16,32 +17,26 @@ import {inService, ownerOf, serviceOf} from './services.js';
  * @param {() => void} done
  */
 export function allow(record, guard, done) {
-  const reason = element('input', {name: 'reason', required: true, pattern: '.*\\S.*', maxlength: 1000, autocomplete: 'off', placeholder: 'Refunded as re_123; the customer pays again'});
-  const others = element('div', {role: 'status'}), problem = element('p', {class: 'problem', role: 'alert'});
-  const submit = element('button', {class: 'danger'}, 'Allow another');
-  /** @param {SubmitEvent} event */
-  async function send(event) {
-    event.preventDefault();
-    submit.disabled = true;
-    await post(keyPath(record, '/allow'), {token: record.token, reason: reason.value}, record.tenant).then(() => dialog.close(), error => {
-      submit.disabled = error.status === 404 || error.status === 409;
-      problem.textContent = submit.disabled ? 'Nothing was allowed, because the record has changed.' : error.message;
-    });
-    done();
-  }
-  const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
-    element('h2', {id: 'question'}, 'Allow another operation for ', guardedThing(record, guard), inService(ownerOf(record)), '?'),
-    element('p', {}, element('code', {}, record.key), ' ', element('small', {}, summary({request: '', route: '', ...record}))),
-    element('p', {class: 'warning'}, 'The guard ', element('code', {}, guard.name),
-      ' then ignores this key, so one more operation can succeed. This does not undo the first one, so a customer may pay twice. You cannot take it back.'),
-    record.pays && element('p', {}, 'The lookup of the order must also say unpaid or failed.'),
-    element('label', {class: 'field'}, element('span', {}, 'Why is another one needed?'), reason), others, problem,
-    element('div', {class: 'actions'}, submit, element('button', {type: 'button', click: () => dialog.close()}, 'Cancel'))));
-  document.body.append(dialog);
-  dialog.showModal();
+  const {token, tenant} = record;
+  const others = element('div', {class: 'others', role: 'status'});
+  askDecision({
+    records: [record],
+    title: ['Allow another operation for ', guardedThing(record, guard), inService(ownerOf(record)), '?'],
+    content: [
+      element('p', {class: 'warning'}, 'The guard ', element('code', {}, guard.name),
+        ' then ignores this key, so one more operation can succeed. ',
+        'This does not undo the first one, so a customer may pay twice. You cannot take it back.'),
+      record.pays && element('p', {}, 'The lookup of the order must also say unpaid or failed.'),
+      others,
+    ],
+    reason: {label: 'Why is another one needed?', example: 'Refunded as re_123; the customer pays again'},
+    offer: () => ({action: 'allowed', label: 'Allow another', style: 'danger'}),
+    send: (_, {reason}) => post(keyPath(record, '/allow'), {token, reason}, tenant),
+    done,
+  });
   otherBlockers(record, guard).then(found => found.length > 0 && others.append(
     element('p', {}, `A new key is still refused because of ${plural(found.length, 'other key')}:`),
-    element('ul', {}, found.map(other => element('li', {}, element('a', {href: keyLink(other), click: () => dialog.close()}, other.key)))),
+    element('ul', {}, found.map(other => element('li', {}, element('a', {href: keyLink(other)}, other.key)))),
   ), error => others.append(element('p', {class: 'hint'}, `Other keys may block too. The search for them failed: ${error.message}`)));
 }
 

@@ -4,7 +4,12 @@
 // share alone is useless.
 
 const storageKey = 'onced-session';
-let share = localStorage.getItem(storageKey) ?? '';
+const patience = 30_000; // milliseconds after which the response to a call counts as lost
+
+let signingOut; // the call that removes the cookie
+
+// share returns this browser's share, or "". All tabs use the same one.
+function share() { return localStorage.getItem(storageKey) ?? ''; }
 
 // Problem is an error of the API, such as {code: "key_not_found"}, or of the connection.
 export class Problem extends Error {
@@ -12,15 +17,16 @@ export class Problem extends Error {
     super(detail || title || `the node responded with status ${status}`);
     this.status = status; // 0 without a response
     this.code = code;
+    this.isTemporary = status === 0 || status >= 500;
   }
 }
 
 // send returns the response to a successful call. It throws a Problem.
-export async function send(method, path, {body, headers, signal} = {}) {
+export async function send(method, path, {body, headers, signal = AbortSignal.timeout(patience)} = {}) {
   let response;
   try {
     response = await fetch(path, {
-      method, signal, body: body && JSON.stringify(body), headers: {'Content-Type': 'application/json', 'Onced-Session': share, ...headers},
+      method, signal, body: body && JSON.stringify(body), headers: {'Content-Type': 'application/json', 'Onced-Session': share(), ...headers},
     });
   } catch {
     throw new Problem(0, {detail: 'This node does not respond.'});
@@ -31,23 +37,26 @@ export async function send(method, path, {body, headers, signal} = {}) {
 
 // signIn starts a session, and returns the caller: the name, tenant, and roles of the token.
 export async function signIn(token) {
+  await signingOut; // Its response would remove the new cookie.
   const response = await send('POST', 'session', {body: {token}});
-  share = response.headers.get('Onced-Session');
-  localStorage.setItem(storageKey, share);
+  localStorage.setItem(storageKey, response.headers.get('Onced-Session'));
   return response.json();
 }
 
-export async function signOut() {
-  await send('DELETE', 'session');
-  share = '';
+// signOut ends the session of all tabs. It needs no node, because the cookie is useless without the other share.
+export function signOut() {
   localStorage.removeItem(storageKey);
+  signingOut = send('DELETE', 'session').catch(() => {});
 }
 
-// resumeSession switches to the session that another tab may have started.
-export function resumeSession() { share = localStorage.getItem(storageKey) ?? ''; }
+// watchSession calls changed when another tab has signed in or out.
+export function watchSession(changed) {
+  addEventListener('storage', ({key}) => [storageKey, null].includes(key) && changed());
+  addEventListener('pageshow', ({persisted}) => persisted && changed()); // A page in the browser's history misses events.
+}
 
 // hasSession reports whether there is a session. Nodes without tokens need none.
-export function hasSession() { return share !== ''; }
+export function hasSession() { return share() !== ''; }
 
 // get calls GET /v1/PATH with the query parameters that are set. A service limits the call to its keys.
 export async function get(path, parameters = {}, tenant, service) {

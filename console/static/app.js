@@ -1,14 +1,17 @@
 // Starts the console, and shows the page that the fragment of the URL names.
 
-import {hasSession, signOut} from './api.js';
-import {element, number} from './dom.js';
+import {hasSession, signOut, watchSession} from './api.js';
+import {element, number, replaceIfChanged} from './dom.js';
 import {keyPage} from './key.js';
-import {follow, live, unfollow} from './live.js';
-import {overview, stoppedCount, unknownCount} from './overview.js';
-import {mayChooseTenant, mayReadHealth, mayReadKeys, resume, session, signInPage} from './session.js';
+import {follow, live, stoppedCount, unfollow, unknownCount} from './live.js';
+import {describeOutage} from './outage.js';
+import {overview} from './overview.js';
+import {forgetRoles, mayChooseTenant, mayReadHealth, mayReadKeys, resume, session, signInPage} from './session.js';
+import {unconfirmedPage} from './unconfirmed.js';
 import {unknownPage} from './unknown.js';
 
-const pages = new Map(Object.entries({overview, key: keyPage, unknown: unknownPage}));
+const retryPause = 2000; // milliseconds
+const pages = new Map(Object.entries({overview, key: keyPage, unknown: unknownPage, unconfirmed: unconfirmedPage}));
 const main = document.querySelector('main');
 const navigation = document.querySelector('nav');
 const search = document.querySelector('#search');
@@ -16,23 +19,31 @@ const account = document.querySelector('#account');
 const message = document.querySelector('#message');
 let leaving = new AbortController(); // aborted when another page is shown
 
+// leave stops the work of the current page and closes its dialog. It returns the signal for the next page.
+function leave() {
+  leaving.abort();
+  leaving = new AbortController();
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+  return leaving.signal;
+}
+
 // show shows a page, or the sign-in form. event is the event that caused this, if any.
 async function show(event) {
-  leaving.abort();
-  const {signal} = leaving = new AbortController();
+  const signal = leave();
   const [name, query = ''] = location.hash.slice(1).split('?');
   for (const link of navigation.children) link.ariaCurrent = link.hash === `#${name || 'overview'}` ? 'page' : null;
   const parameters = Object.fromEntries(new URLSearchParams(query));
   if (!isSearching()) search.elements.key.value = parameters.key ?? '';
-  const waiting = setTimeout(() => main.replaceChildren(element('p', {class: 'hint'}, 'Loading…')), 300);
+  const waiting = setTimeout(() => {
+    const isRetry = !event && main.querySelector('.failure');
+    if (!signal.aborted && !isRetry) main.replaceChildren(element('p', {class: 'hint'}, 'Loading…'));
+  }, 300);
   let page;
   try {
     page = await (mayReadHealth() ? pages.get(name) ?? overview : noAccessPage)(parameters, signal);
   } catch (error) {
-    if (error.status === 401) return resumeOrSignIn();
-    page = element('div', {class: 'card'}, element('h1', {}, 'The page could not be loaded'), element('p', {}, error.message),
-      element('button', {click: show}, 'Try again'));
-    live.addEventListener('connected', () => live.connected && show(), {signal});
+    if (signal.aborted) return;
+    return error.status === 401 ? resumeOrSignIn() : showFailure(error, show, signal);
   } finally {
     clearTimeout(waiting);
   }
@@ -43,6 +54,19 @@ async function show(event) {
   if (event?.type === 'hashchange' && !isSearching()) main.focus({preventScroll: true}); // for screen readers and the keyboard
 }
 
+// showFailure says why a page could not be loaded. If the cause can pass, it calls retry after a pause.
+function showFailure(error, retry, signal) {
+  const {headline, details} = error.isTemporary ? describeOutage(error) :
+    {headline: 'The page could not be loaded', details: [error.message]};
+  document.title = `${headline} – onced`;
+  replaceIfChanged(main, element('div', {class: 'card failure'},
+    element('h1', {}, headline), details.map(detail => element('p', {}, detail)),
+    error.isTemporary && element('p', {class: 'hint'}, 'This page keeps trying.'),
+    element('div', {class: 'actions'}, element('button', {click: retry}, 'Try again'),
+      retry === resumeOrSignIn && hasSession() && element('button', {click: endSession}, 'Use another token'))));
+  if (error.isTemporary) setTimeout(() => signal.aborted || retry(), retryPause);
+}
+
 function noAccessPage() {
   return element('div', {class: 'card'}, element('h1', {}, 'This token cannot use the console'), element('p', {}, 'The role metrics can read only /metrics.'));
 }
@@ -51,21 +75,37 @@ function noAccessPage() {
 function isSearching() { return search.contains(document.activeElement); }
 
 // resumeOrSignIn continues with the session of another tab, or asks for a token.
-function resumeOrSignIn() {
-  resume().then(signedIn => signedIn ? start() : signIn(), error => main.replaceChildren(
-    element('p', {class: 'problem'}, error.message),
-    element('div', {class: 'actions'}, element('button', {click: resumeOrSignIn}, 'Try again'),
-      hasSession() && element('button', {click: () => signOut().then(signIn)}, 'Use another token'))));
+async function resumeOrSignIn() {
+  const signal = reset();
+  try {
+    const signedIn = await resume();
+    if (signal.aborted) return;
+    if (signedIn) start(); else signIn();
+  } catch (error) {
+    if (!signal.aborted) showFailure(error, resumeOrSignIn, signal);
+  }
+}
+
+// reset removes what the header shows about a session, and stops its work. It returns the signal for the next page.
+function reset() {
+  removeEventListener('hashchange', show); // start shows the page of a link that is opened meanwhile.
+  unfollow();
+  forgetRoles();
+  navigation.hidden = search.hidden = true;
+  search.reset();
+  account.replaceChildren();
+  message.replaceChildren();
+  return leave();
+}
+
+function endSession() {
+  signOut();
+  signIn();
 }
 
 function signIn() {
-  removeEventListener('hashchange', show); // start shows the page of a link that is opened meanwhile.
-  leaving.abort();
-  unfollow();
-  navigation.hidden = search.hidden = true;
-  account.replaceChildren();
-  message.replaceChildren();
-  document.querySelector('dialog')?.close();
+  reset();
+  document.title = 'Sign in – onced';
   main.replaceChildren(signInPage(start));
   main.querySelector('#token').focus();
 }
@@ -74,7 +114,7 @@ function start() {
   navigation.hidden = search.hidden = !mayReadKeys();
   account.replaceChildren(...hasSession() ? [
     element('span', {title: `Roles: ${session.roles.join(', ')}`}, session.name),
-    element('button', {click: () => signOut().then(signIn)}, 'Sign out')] : []);
+    element('button', {click: endSession}, 'Sign out')] : []);
   if (mayReadHealth()) follow(resumeOrSignIn);
   addEventListener('hashchange', show);
   show();
@@ -85,6 +125,14 @@ search.addEventListener('submit', event => {
   const address = `#key?${new URLSearchParams({key: search.elements.key.value.trim()})}`;
   if (location.hash === address) show(); else location.hash = address;
   search.elements.key.blur();
+});
+document.querySelector('.skip').addEventListener('click', event => {
+  event.preventDefault(); // The fragment of the URL names the page.
+  main.focus();
+});
+watchSession(() => {
+  const hasSignedOut = !hasSession() && account.hasChildNodes();
+  if (hasSignedOut) signIn(); else resumeOrSignIn();
 });
 addEventListener('keydown', event => {
   if (event.key !== '/' || event.ctrlKey || event.metaKey || event.target.closest('input, textarea, dialog')) return;
@@ -97,9 +145,9 @@ live.addEventListener('cluster', () => {
   badge.hidden = count === 0 || !mayChooseTenant(); // The number includes the keys of all tenants.
   badge.textContent = number(count);
 });
-live.addEventListener('connected', () => {
+live.addEventListener('outage', () => {
   const others = (live.cluster?.members ?? []).filter(({id, api}) => api && id !== live.cluster.node_id);
-  message.replaceChildren(...live.connected ? [] : [element('p', {}, 'This node does not respond. Trying again… ',
+  message.replaceChildren(...!live.outage ? [] : [element('p', {}, `${live.outage.headline}. Trying again… `,
     others.length > 0 && ['You can also continue on ', others.map(({id, api}, i) => [i > 0 && ' or ', element('a', {href: `${api}/ui/${location.hash}`}, id)]), '.'])]);
 });
 

@@ -22,6 +22,13 @@ function build(node, properties, children) {
   return node;
 }
 
+// replaceIfChanged replaces the children of a container, unless the new ones look the same. Thus the focus and selected
+// text survive an update, and screen readers do not repeat it.
+export function replaceIfChanged(container, ...children) {
+  const next = build(container.cloneNode(), {}, children);
+  if (!next.isEqualNode(container)) container.replaceChildren(...next.childNodes);
+}
+
 const units = [['day', 86400], ['hour', 3600], ['minute', 60], ['second', 1]];
 
 // duration returns a number of seconds in words, such as "3 minutes".

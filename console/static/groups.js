@@ -1,6 +1,6 @@
 // The card with the groups of keys that wait for an operator. The node forms them from all keys.
 
-import {element, plural, time} from './dom.js';
+import {element, plural, replaceIfChanged, time} from './dom.js';
 import {serviceFlag, serviceLabel} from './services.js';
 
 /** @typedef {{id: string, route: string, reason: string, count: number, first: string, last: string, private_service?: string}} Group */
@@ -13,10 +13,7 @@ import {serviceFlag, serviceLabel} from './services.js';
  */
 export function showGroups(container, all = [], service) {
   const groups = all.filter(group => !service || labelOf(group) === serviceLabel(service));
-  const state = JSON.stringify([groups, serviceLabel()]);
-  if (container.dataset.state === state) return;
-  container.dataset.state = state;
-  container.replaceChildren(groups.length === 0 ? '' : element('section', {class: 'card groups'},
+  replaceIfChanged(container, groups.length > 0 && element('section', {class: 'card groups'},
     element('h2', {}, `${plural(groups.reduce((sum, {count}) => sum + count, 0), 'key waits', 'keys wait')} for an operator`),
     element('p', {class: 'hint'}, 'Each command lists one group. To settle it from a provider’s report, pass the same flags to ',
       element('code', {}, 'onced keys resolve --report'), '. The numbers can be 10 seconds old.'),

@@ -1,19 +1,35 @@
 // Follows the state of the cluster, and turns the counters of the nodes into rates.
 
 import {send} from './api.js';
+import {describeOutage, noUpdates} from './outage.js';
 
-// live dispatches the events "cluster", "notices", and "connected" when the value of the same name changes.
+// live dispatches the events "cluster", "notices", and "outage" when the value of the same name changes.
 export const live = Object.assign(new EventTarget(), {
   /** @type {{routes?: {routes: import('./routes.js').Route[]}, observing?: string[], services?: import('./session.js').Services} | null} */
   cluster: null, // the last response of GET /v1/cluster
   notices: null, // the last elections and warnings, newest first; null if the caller may not read them
-  connected: false, // whether this node responds
+  outage: null, // why no updates arrive, as describeOutage returns it; null while they do
   replays: 0, // how often the nodes have replayed a response, as far as this page knows
   replaysSince: '', // the earliest start of those nodes, because each counts from its own
   samples: [], // the traffic of the last two minutes, one sample per second
 });
 
-export const outcomes = ['executed', 'replayed', 'refused', 'unknown'];
+// unknownCount returns the number of unknown keys, without unfinished operations.
+export function unknownCount(cluster) { return sumRoutes(cluster, ({count, unfinished = 0}) => count - unfinished); }
+
+// unfinishedCount returns the number of unfinished operations.
+export function unfinishedCount(cluster) { return sumRoutes(cluster, ({unfinished = 0}) => unfinished); }
+
+// stoppedCount returns how many of the unfinished operations wait for a person.
+export function stoppedCount(cluster) { return sumRoutes(cluster, ({stopped = 0}) => stopped); }
+
+// resumingCount returns how many of the unfinished operations are being resumed.
+export function resumingCount(cluster) { return sumRoutes(cluster, ({resuming = 0}) => resuming); }
+
+function sumRoutes({unknown_keys = []}, count) { return unknown_keys.reduce((sum, keys) => sum + count(keys), 0); }
+
+// The series that each counter of a node adds to. The counter unknown has refused retries, not lost outcomes.
+const series = {executed: 'started', replayed: 'replayed', refused: 'refused', unknown: 'refused'};
 const period = 120; // seconds
 
 const previous = new Map(); // by node ID: its last counters, and when they arrived
@@ -33,7 +49,7 @@ export function follow(whenExpired) {
 export function unfollow() {
   expired = undefined;
   disconnect();
-  Object.assign(live, {cluster: null, notices: null, replays: 0, replaysSince: '', samples: []});
+  Object.assign(live, {cluster: null, notices: null, outage: null, replays: 0, replaysSince: '', samples: []});
   previous.clear();
 }
 
@@ -48,13 +64,11 @@ async function connect() {
   if (!expired || document.hidden) return;
   const {signal} = reading = new AbortController();
   while (!signal.aborted) {
-    try {
-      await readEvents(signal);
-    } catch (error) {
-      if (error.status === 401 && !signal.aborted) return expired();
-    }
+    const error = await readEvents(signal).catch(error => error);
     if (signal.aborted) return;
-    setConnected(false);
+    if (error?.status === 401) return expired();
+    clearTimeout(silence);
+    setOutage(error?.status === undefined ? noUpdates : describeOutage(error));
     await new Promise(resolve => setTimeout(resolve, pause));
   }
 }
@@ -79,30 +93,30 @@ async function readEvents(signal) {
 function handle(name, data) {
   clearTimeout(silence);
   silence = setTimeout(() => {
-    setConnected(false);
+    setOutage(noUpdates);
     connect();
   }, maxSilence);
   if (name === 'cluster') {
     live.cluster = data;
-    addSample(data.members);
-    setConnected(true);
+    addSample(data);
+    setOutage(null);
   } else {
     live.notices = data.notices;
   }
   live.dispatchEvent(new Event(name));
 }
 
-function setConnected(connected) {
-  if (live.connected === connected) return;
-  live.connected = connected;
-  live.dispatchEvent(new Event('connected'));
+function setOutage(outage) {
+  if (live.outage?.headline === outage?.headline) return;
+  live.outage = outage;
+  live.dispatchEvent(new Event('outage'));
 }
 
 // addSample adds the change of the counters since the previous response.
-function addSample(members) {
+function addSample(cluster) {
   const now = Date.now() / 1000;
-  const sample = {at: now, latency: new Map(), ...Object.fromEntries(outcomes.map(name => [name, 0]))};
-  for (const {id, traffic, started_at} of members) {
+  const sample = {at: now, latency: new Map(), started: 0, replayed: 0, refused: 0, unknown: unknownCount(cluster)};
+  for (const {id, traffic, started_at} of cluster.members) {
     if (!traffic) continue; // The node is down.
     const last = previous.get(id);
     previous.set(id, {traffic, started_at, at: now});
@@ -111,7 +125,7 @@ function addSample(members) {
     if (!live.replaysSince || started_at < live.replaysSince) live.replaysSince = started_at;
     if (!last) continue;
     const rate = (value, before) => (value - (restarted ? 0 : before ?? 0)) / Math.max(now - last.at, 0.1);
-    for (const name of outcomes) sample[name] += rate(traffic[name], last.traffic[name]);
+    for (const [counter, name] of Object.entries(series)) sample[name] += rate(traffic[counter], last.traffic[counter]);
     traffic.write_latency?.forEach(({le_ms, count}, i) => {
       const before = last.traffic.write_latency?.[i]?.count;
       sample.latency.set(le_ms, (sample.latency.get(le_ms) ?? 0) + rate(count, before));

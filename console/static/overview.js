@@ -1,18 +1,21 @@
 // The page about the cluster: its health, traffic, nodes, and recent events.
 
-import {bytes, element, number, plural, since, time} from './dom.js';
+import {bytes, element, number, plural, replaceIfChanged, since, time} from './dom.js';
 import {chart} from './chart.js';
-import {live} from './live.js';
+import {live, resumingCount, stoppedCount, unfinishedCount, unknownCount} from './live.js';
 import {digestLink, unfinishedLink} from './records.js';
 import {showReports} from './reports.js';
 import {mayChooseTenant, mayReadTraffic, session} from './session.js';
+import {unconfirmedLink} from './unconfirmed.js';
 
 const maxNotices = 12;
 const headlines = {degraded: 'The cluster needs attention', no_majority: 'New protected requests are refused'};
 
 // overview returns the page. It shows each change of the cluster until the signal is aborted.
 export function overview(_parameters, signal) {
-  const health = element('section', {class: 'health', 'aria-live': 'polite'});
+  const summary = element('div', {'aria-live': 'polite'});
+  const hints = element('details', {open: !matchMedia('(max-width: 40rem)').matches}); // They can fill a phone's screen.
+  const health = element('section', {class: 'health'}, summary, hints);
   const figures = element('dl', {class: 'figures'});
   const reports = element('div');
   const nodes = element('div', {class: 'table'});
@@ -21,46 +24,43 @@ export function overview(_parameters, signal) {
   const requests = chart({
     title: 'Requests per second', stacked: true, format: value => number(value < 10 ? Math.round(value * 10) / 10 : Math.round(value)),
     series: [
-      {name: 'executed', label: 'Executed', color: 'green'},
+      {name: 'started', label: 'Started', color: 'gray'},
       {name: 'replayed', label: 'Replayed', color: 'blue'},
       {name: 'refused', label: 'Refused', color: 'amber'},
-      {name: 'unknown', label: 'Unknown', color: 'red'},
     ],
+  });
+  const unknownKeys = chart({
+    title: 'Keys with an unknown outcome', stacked: true, format: number,
+    series: [{name: 'unknown', label: 'Unknown', color: 'red'}],
   });
   const latency = chart({
     title: 'Time to store an outcome', format: value => `${number(Number(value.toPrecision(2)))} ms`,
     series: [{name: 'p50', label: 'Median', color: 'blue'}, {name: 'p99', label: '99th percentile', color: 'amber'}],
   });
 
-  const page = element('div', {class: 'overview'}, health, figures, reports, element('div', {class: 'charts'}, requests, latency),
+  const page = element('div', {class: 'overview'}, health, figures, reports, element('div', {class: 'charts'}, requests, unknownKeys, latency),
     element('section', {class: 'card'}, element('h2', {}, 'Nodes'), nodes),
     events);
   const limited = element('p', {class: 'hint'}, 'This token belongs to one of several services. You can look up its keys, but see only the health of the cluster.');
 
-  // showHealth replaces the text only if it is different, because screen readers read every change aloud.
-  function showHealth(state, headline, details, link) {
-    const text = [headline, ...details].join('\n');
-    if (health.dataset.text === text) return;
-    health.dataset.text = text;
+  function showHealth() {
+    const {cluster, outage} = live;
+    if (!cluster && !outage) return;
+    const list = texts => element('ul', {}, texts.map(text => element('li', {}, sentence(text, cluster?.members))));
+    const {state, headline, link} = outage ? {state: 'unreachable', headline: outage.headline} : assess(cluster);
+    const details = outage ? [...outage.details] : cluster.problems;
+    if (outage && cluster) details.push('This page shows the last state that the node reported.');
     health.className = `health ${state}`;
-    health.replaceChildren(element('h1', {}, link ? element('a', {href: link}, headline) : headline), element('ul', {}, details.map(detail => element('li', {}, detail))));
+    replaceIfChanged(summary, element('h1', {}, link ? element('a', {href: link}, headline) : headline), list(details));
+    const advice = outage ? [] : cluster.hints ?? [];
+    hints.hidden = advice.length === 0;
+    replaceIfChanged(hints, element('summary', {}, plural(advice.length, 'hint')), list(advice));
   }
   function showCluster() {
-    const {cluster, connected, samples} = live;
+    const {cluster, samples} = live;
+    showHealth();
     if (!cluster) return;
-    const stopped = stoppedCount(cluster), resuming = sumRoutes(cluster, keys => keys.resuming ?? 0);
-    const unknown = unknownCount(cluster), unfinished = unfinishedCount(cluster) - stopped - resuming;
-    const details = [...cluster.problems, ...cluster.hints ?? []].map(text => sentence(text, cluster.members));
-    if (!connected) showHealth('unreachable', 'This node does not respond', ['This page shows the last state that the node reported.']);
-    else if (cluster.members.some(hasLostKeys)) showHealth('no_majority', 'The cluster has lost keys', details);
-    else if (cluster.health !== 'healthy') showHealth(cluster.health, headlines[cluster.health], details);
-    else if (cluster.warnings?.some(w => w.kind === 'breaker')) showHealth('degraded', 'Your service is in trouble', details);
-    else if (unknown > 0) showHealth('degraded', `${plural(unknown, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, details, '#unknown');
-    else if (stopped > 0) showHealth('degraded', `${plural(stopped, 'operation waits', 'operations wait')} for a person`, details, unfinishedLink);
-    else if (unfinished + resuming > 0) showHealth('degraded', `${plural(unfinished + resuming, 'operation is', 'operations are')} unfinished`, details, unfinishedLink);
-    else if (cluster.unconfirmed_orders) showHealth('degraded', `${plural(cluster.unconfirmed_orders.count, 'paid order is', 'paid orders are')} unconfirmed`, details);
-    else if (hasWarnings(cluster)) showHealth('degraded', 'Some operations may be unprotected', details);
-    else showHealth('healthy', 'All is well', details);
+    const {unknown, unfinished, resuming, stopped} = countsOf(cluster);
     if (mayReadTraffic() && hasOnlyHealth(cluster)) { // The figures would claim that nothing happens.
       if (!page.contains(limited)) page.replaceChildren(health, limited);
       return;
@@ -76,8 +76,7 @@ export function overview(_parameters, signal) {
       figure('Leader', cluster.leader || 'none', `term ${number(cluster.term)}`));
     showReports(reports, cluster);
     nodes.replaceChildren(nodeTable(cluster));
-    requests.update(samples);
-    latency.update(samples);
+    for (const drawing of [requests, unknownKeys, latency]) drawing.update(samples);
   }
   function showNotices() {
     events.hidden = !live.notices;
@@ -91,7 +90,7 @@ export function overview(_parameters, signal) {
         element('small', {}, [...nodes.get(text)].sort().join(', ')))));
   }
   live.addEventListener('cluster', showCluster, {signal});
-  live.addEventListener('connected', showCluster, {signal});
+  live.addEventListener('outage', showHealth, {signal});
   live.addEventListener('notices', showNotices, {signal});
   showCluster();
   showNotices();
@@ -102,20 +101,32 @@ export function overview(_parameters, signal) {
   return page;
 }
 
+// countsOf returns the numbers of the keys that wait. Each key counts once.
+function countsOf(cluster) {
+  const stopped = stoppedCount(cluster);
+  const resuming = resumingCount(cluster);
+  return {unknown: unknownCount(cluster), unfinished: unfinishedCount(cluster) - stopped - resuming, resuming, stopped};
+}
+
+// assess returns the most urgent fact about a cluster, and the link to the keys that it concerns.
+function assess(cluster) {
+  const {unknown, unfinished, resuming, stopped} = countsOf(cluster);
+  const unconfirmed = cluster.unconfirmed_orders?.count;
+  const degraded = (headline, link) => ({state: 'degraded', headline, link});
+  if (cluster.members.some(hasLostKeys)) return {state: 'no_majority', headline: 'The cluster has lost keys'};
+  if (cluster.health !== 'healthy') return {state: cluster.health, headline: headlines[cluster.health]};
+  if (cluster.warnings?.some(({kind}) => kind === 'breaker')) return degraded('Your service is in trouble');
+  if (unknown > 0) return degraded(`${plural(unknown, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, '#unknown');
+  if (stopped > 0) return degraded(`${plural(stopped, 'operation waits', 'operations wait')} for a person`, unfinishedLink);
+  if (unfinished + resuming > 0) return degraded(`${plural(unfinished + resuming, 'operation is', 'operations are')} unfinished`, unfinishedLink);
+  if (unconfirmed > 0) return degraded(`${plural(unconfirmed, 'paid order is', 'paid orders are')} unconfirmed`, unconfirmedLink());
+  if (hasWarnings(cluster)) return degraded('Some operations may be unprotected');
+  return {state: 'healthy', headline: 'All is well'};
+}
+
 // hasOnlyHealth reports whether the node has left out all that a service must not learn about the others.
 // A full status has the start of at least the node itself.
 function hasOnlyHealth({members, node_id}) { return members.some(({id, started_at}) => id === node_id && !started_at); }
-
-// unknownCount returns the number of unknown keys, without unfinished operations.
-export function unknownCount(cluster) { return sumRoutes(cluster, ({count, unfinished = 0}) => count - unfinished); }
-
-// unfinishedCount returns the number of unfinished operations.
-export function unfinishedCount(cluster) { return sumRoutes(cluster, ({unfinished = 0}) => unfinished); }
-
-// stoppedCount returns how many of the unfinished operations wait for a person.
-export function stoppedCount(cluster) { return sumRoutes(cluster, ({stopped = 0}) => stopped); }
-
-function sumRoutes({unknown_keys = []}, count) { return unknown_keys.reduce((sum, keys) => sum + count(keys), 0); }
 
 // hasWarnings reports whether the status says that an operation can run twice.
 function hasWarnings({hints = [], unmatched = []}) {
@@ -128,7 +139,7 @@ function hasLostKeys({findings = []}) {
 }
 
 // sentence capitalizes a text, unless it begins with the name of a node.
-function sentence(text, members) {
+function sentence(text, members = []) {
   return members.some(({id}) => text.startsWith(`${id} `)) ? text : text.charAt(0).toUpperCase() + text.slice(1);
 }
 

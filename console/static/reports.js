@@ -1,13 +1,9 @@
 // The cards about unconfirmed orders, routes that only observe, requests that match no route, and refused Redis commands.
 
-import {get} from './api.js';
-import {element, number, plural, time} from './dom.js';
-import {digestLink} from './records.js';
-import {ownerOf, serviceOf} from './services.js';
-import {mayChooseTenant} from './session.js';
+import {element, number, plural, replaceIfChanged, time} from './dom.js';
+import {unconfirmedAdvice, unconfirmedLink} from './unconfirmed.js';
 
-export const unconfirmedAdvice = 'The handler was interrupted, so the rest of it may not have run. Check the order in your service, and complete or refund it there. ' +
-  'Do not delete the key or allow another payment.';
+export {unconfirmedAdvice};
 
 const columns = {
   first: 'First requests',
@@ -26,27 +22,21 @@ const duplicates = ['replayed', 'running', 'unknown', 'guarded'];
  * @typedef {{request: string, count: number}} UnmatchedCount
  * @typedef {{tenant: string, command: string, reason: string, script_sha1?: string, script?: string, count: number, last_at: string}} RefusedCommand
  * @typedef {{id: string, redis?: {refused?: RefusedCommand[]}}} Member
- * @typedef {{tenant: string, key_digest: string, route?: string, since: string}} UnconfirmedOrder
- * @typedef {{count: number, latest?: UnconfirmedOrder[]}} UnconfirmedOrders
  */
 
 /**
  * showReports fills a container with the cards. It keeps them while nothing changes, so that their text can be selected.
  * @param {HTMLElement} container
- * @param {{observed?: ObservedCount[], observing?: string[], unmatched?: UnmatchedCount[], members?: Member[], unconfirmed_orders?: UnconfirmedOrders}} cluster
+ * @param {{observed?: ObservedCount[], observing?: string[], unmatched?: UnmatchedCount[], members?: Member[], unconfirmed_orders?: {count: number}}} cluster
  */
 export function showReports(container, {observed = [], observing = [], unmatched = [], members = [], unconfirmed_orders}) {
   const refused = members.flatMap(({id, redis}) => (redis?.refused ?? []).map(command => ({...command, node: id})));
-  const state = JSON.stringify([observed, observing, unmatched, refused, unconfirmed_orders]);
-  if (shown.get(container) === state) return;
-  shown.set(container, state);
-  container.replaceChildren(...unconfirmed_orders ? [unconfirmedCard(unconfirmed_orders)] : [],
-    ...observed.length ? [observedCard(observed, observing)] : [], ...unmatched.length ? [unmatchedCard(unmatched)] : [],
-    ...refused.length ? [refusedCard(refused)] : []);
+  replaceIfChanged(container,
+    unconfirmed_orders && unconfirmedCard(unconfirmed_orders.count),
+    observed.length > 0 && observedCard(observed, observing),
+    unmatched.length > 0 && unmatchedCard(unmatched),
+    refused.length > 0 && refusedCard(refused));
 }
-
-/** @type {WeakMap<HTMLElement, string>} */
-const shown = new WeakMap();
 
 /**
  * @param {ObservedCount[]} observed
@@ -68,39 +58,13 @@ function observedCard(observed, observing) {
     ])));
 }
 
-/** @param {UnconfirmedOrders} orders */
-function unconfirmedCard({count, latest}) {
-  const links = (latest ?? []).map(order => element('a', {href: digestLink(order, ownerOf(order) && serviceOf(order.tenant))}, order.key_digest));
-  if (latest && mayChooseTenant()) showOrderNames(latest, links).catch(() => {}); // The digests remain.
+/** @param {number} count */
+function unconfirmedCard(count) {
+  const href = unconfirmedLink();
   return element('section', {class: 'card unconfirmed'},
-    element('h2', {}, 'Unconfirmed orders'),
-    element('p', {}, `Each of these orders is paid. ${unconfirmedAdvice} The warning ends when the record expires.`,
-      latest && count > latest.length && ` The table shows the newest ${latest.length} of ${number(count)}. The log of the leader has all of them.`),
-    latest && table(['Order', 'Tenant', 'Route', 'Since'], latest.map((order, i) => [links[i], order.tenant, order.route ?? '–', time(order.since)])));
-}
-
-/** @type {Map<string, Promise<string | undefined>>} */
-const orderNames = new Map();
-
-/**
- * showOrderNames replaces the digests in the links. The status has no names, because it is also for roles that may not read keys.
- * A search for a digest reads all keys of the tenant, so only one runs at a time, and none follows one that gives up.
- * @param {UnconfirmedOrder[]} orders
- * @param {HTMLElement[]} links
- */
-async function showOrderNames(orders, links) {
-  for (const [i, {tenant, key_digest, since}] of orders.entries()) {
-    const id = `${tenant} ${key_digest} ${since}`;
-    if (!orderNames.has(id)) {
-      orderNames.set(id, get('keys', {digest: key_digest}, tenant).then(({records: [record]}) => record?.labels?.[record.pays?.label], error => {
-        orderNames.delete(id);
-        throw error;
-      }));
-    }
-    const name = await orderNames.get(id);
-    if (!name) return;
-    links[i].replaceChildren(element('bdi', {}, name));
-  }
+    element('h2', {}, plural(count, 'unconfirmed order')),
+    element('p', {}, `Each of these orders is paid. ${unconfirmedAdvice}`),
+    href ? element('a', {href}, 'Show the orders') : element('small', {}, 'The roles operator and support can list them.'));
 }
 
 /** @param {UnmatchedCount[]} unmatched */

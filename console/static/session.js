@@ -1,7 +1,8 @@
 // Knows who is signed in, and asks for a token.
 
 import {element} from './dom.js';
-import {get, resumeSession, signIn} from './api.js';
+import {get, signIn} from './api.js';
+import {describeOutage} from './outage.js';
 
 /** @typedef {{default: string[], private: string[]}} Services */
 
@@ -19,9 +20,11 @@ export function mayReadTraffic() { return has('client', 'operator', 'gateway', '
 
 function use(caller) { Object.assign(session, {reads_all_tenants: false, services: undefined}, caller); }
 
+// forgetRoles takes all rights from the pages until someone signs in.
+export function forgetRoles() { session.roles = []; }
+
 // resume reports whether the browser is signed in or the node needs no token.
 export async function resume() {
-  resumeSession();
   try {
     use(await get('whoami'));
     return true;
@@ -41,7 +44,9 @@ export function signInPage(done) {
       use(await signIn(token.value.trim()));
       done();
     } catch (error) {
-      problem.textContent = error.status === 401 ? 'This node does not accept the token.' : error.message;
+      const {headline, details} = describeOutage(error);
+      if (error.isTemporary) problem.textContent = [`${headline}.`, ...details].join(' ');
+      else problem.textContent = error.status === 401 ? 'This node does not accept the token.' : error.message;
       token.select();
     }
   }}, element('h1', {}, 'Sign in'),
