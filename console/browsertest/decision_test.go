@@ -81,7 +81,7 @@ func TestLostResponse(t *testing.T) {
 		b.click("button", "Settle 1 key…")
 		r.breakAtNextPost(arrives)
 		b.release("Release 1 key")
-		b.waitText(report, "the result is not known for 1 key:\norder-000")
+		b.waitText(report, "The result is not known for 1 key:\norder-000")
 	}
 
 	release(true)
@@ -116,7 +116,7 @@ func TestMarkerDecisions(t *testing.T) {
 	}
 	r.breakAtNextPost(true)
 	b.release("Release 1 key")
-	b.waitText(report, "the result is not known")
+	b.waitText(report, "The result is not known")
 	r.broken.Store(false)
 	b.waitFor(noDialog)
 	bob.release("Release 1 key")
@@ -191,5 +191,68 @@ func TestReasonOfSpaces(t *testing.T) {
 	b.waitFor("document.activeElement.matches('[name=reason]:invalid')")
 	if state := c.record("acme", "order-000").State; state != onced.StateUnknown {
 		t.Errorf("the state is %s", state)
+	}
+}
+
+// TestSecondOperator lets two operators make the same decisions, each in a dialog that was opened before the first one.
+func TestSecondOperator(t *testing.T) {
+	c, alice, bob := startCluster(t), startBrowser(t), startBrowser(t)
+	c.leaveUnknown("order-", payRoute, 1)
+	c.finish(payment("acme", "paid", payRoute, "A-1"), http.StatusCreated)
+	alice.signIn(c.URLs()[0], c.operator)
+	bob.signIn(c.URLs()[1], c.token("create", "--name", "bob", "--role", "operator"))
+	decideTwice := func(key, button string, submit func(*browser), want string) {
+		for _, b := range []*browser{alice, bob} {
+			b.lookUp(key)
+			b.click("button", button)
+		}
+		submit(alice)
+		alice.waitFor(noDialog)
+		submit(bob)
+		bob.waitText(report, "Nothing was changed for 1 key:\n"+key)
+		bob.waitText(report, want)
+		bob.screenshot("second-" + key)
+		bob.click("dialog button", "Close")
+	}
+	decideTwice("order-000", "Settle…", func(b *browser) { b.release("Release 1 key") }, `"alice" released this key`)
+	decideTwice("paid", "Allow another…", func(b *browser) {
+		b.fill("reason", "refunded")
+		b.click("dialog button", "Allow another")
+	}, `"alice" allowed`)
+}
+
+// TestNamedOperationByHand resumes a named operation too early, and then completes it with a result.
+func TestNamedOperationByHand(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	c.user = c.operator // The role client cannot call a named operation.
+	op := holder{c: c, id: onced.ID{Key: "order-1"}}.call("reserve", object{
+		"fingerprint": "", "steps": true, "timeout": "30s", "operation": onced.Call{Name: "shop/checkout", Account: "a", Input: "7"},
+	})
+	op.step("charge", nil).giveUp("the connection broke")
+	op.giveUp("the connection broke")
+	b.signIn(c.URLs()[0], c.operator)
+	b.lookUp("order-1")
+	b.click("button", "Resume…")
+	b.fill("reason", "the fix is deployed")
+	b.click("dialog button", "Resume")
+	b.waitText(report, "settle the step first")
+	b.click("dialog button", "Close")
+	b.click("button", "Settle the step charge…")
+	b.release("Release 1 step")
+
+	b.click("button", "Mark as completed…")
+	b.click("dialog label", "Yes")
+	b.waitTexts("dialog .field span", "Result as JSON", "How do you know?") // Its callers ignore a status.
+	b.fill("reason", "refunded")
+	b.fill("result", "Refunded by hand")
+	b.click("dialog button", "Mark 1 key as completed")
+	b.waitFor("document.activeElement.matches('[name=result]:invalid')")
+	const result = `"Refunded by hand"`
+	b.fill("result", result)
+	b.screenshot("settle-named")
+	b.click("dialog button", "Mark 1 key as completed")
+	b.waitFor(noDialog)
+	if got := c.record("acme", "order-1").Response; got == nil || got.Status != http.StatusOK || string(got.Body) != result {
+		t.Errorf("the stored result is %+v", got)
 	}
 }

@@ -148,7 +148,7 @@ live.addEventListener('cluster', () => {
 live.addEventListener('outage', () => {
   const others = (live.cluster?.members ?? []).filter(({id, api}) => api && id !== live.cluster.node_id);
   message.replaceChildren(...!live.outage ? [] : [element('p', {}, `${live.outage.headline}. Trying again… `,
-    others.length > 0 && ['You can also continue on ', others.map(({id, api}, i) => [i > 0 && ' or ', element('a', {href: `${api}/ui/${location.hash}`}, id)]), '.'])]);
+    others.length > 0 && ['You can also try ', others.map(({id, api}, i) => [i > 0 && ' or ', element('a', {href: `${api}/ui/${location.hash}`}, id)]), '.'])]);
 });
 
 document.querySelector('#zone').textContent = new Date().toLocaleTimeString('en-US', {timeZoneName: 'short'}).split(' ').at(-1);

@@ -35,7 +35,7 @@ const pause = 1000; // milliseconds between attempts to find out a result
 
 // The report has a section for each state of a record whose decision is not confirmed. Only a refusal is final.
 const headings = {
-  unknown: 'The response was lost, so the result is not known for',
+  unknown: 'The result is not known for',
   refused: 'Nothing was changed for',
   failed: 'The decision is not stored for',
   unsent: 'The decision was not sent for',
@@ -125,10 +125,14 @@ export function askDecision({records, title, name = defaultName, content, reason
   async function sendOne(record, action, fields) {
     results.set(record, await attempt(record, () => send(record, fields)));
     if (results.get(record)?.state !== 'unknown') return;
+    submit.textContent = 'Finding out…';
     showReport();
     while (!stopped) {
       const result = await findOut(record, action, fields.reason).catch(() => undefined);
-      if (result) return void results.set(record, result);
+      if (result) {
+        results.set(record, result);
+        return;
+      }
       await new Promise(resolve => setTimeout(resolve, pause));
     }
   }
@@ -182,7 +186,7 @@ async function attempt(record, call) {
     return {state: 'confirmed'};
   } catch (thrown) {
     const error = /** @type {import('./api.js').Problem} */ (thrown);
-    if (error.isTemporary) return {state: 'unknown'}; // Even after a 503, the cluster can store the decision.
+    if (error.isTemporary) return {state: 'unknown', detail: error.message}; // The cluster can still store it.
     if (error.status !== 404 && error.status !== 409) return {state: 'failed', detail: error.message};
     // The node names who has decided, except for a marker.
     const [other] = isMarker(record) ? await decisionsSince(record).catch(() => []) : [];
@@ -204,7 +208,7 @@ async function findOut(record, action, reason) {
   const isStored = decisions.some(d => d.who === session.name && d.action === action && d.reason === reason);
   if (isStored) return {state: 'confirmed'};
   const others = decisions.map(decision => ` ${decisionTitle(decision)}: ${decision.reason}.`).join('');
-  return {state: 'failed', detail: `The response was lost, and the history does not have your decision so far.${others}`};
+  return {state: 'failed', detail: `The call got no result, and the key’s history does not have your decision so far.${others}`};
 }
 
 /**

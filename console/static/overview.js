@@ -30,7 +30,7 @@ export function overview(_parameters, signal) {
     ],
   });
   const unknownKeys = chart({
-    title: 'Keys with an unknown outcome', stacked: true, format: number,
+    title: 'Keys with an unknown outcome', stacked: true, format: value => Number.isInteger(value) ? number(value) : '',
     series: [{name: 'unknown', label: 'Unknown', color: 'red'}],
   });
   const latency = chart({
