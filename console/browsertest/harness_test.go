@@ -223,7 +223,9 @@ func (b *browser) listen(event any) {
 	case *log.EventEntryAdded:
 		call := e.Entry.Source == log.EntrySourceNetwork &&
 			(strings.Contains(e.Entry.URL, "/ui/v1/") || strings.HasSuffix(e.Entry.URL, "/ui/session") || strings.HasSuffix(e.Entry.URL, "/orders"))
-		if e.Entry.Level == log.EntryLevelError && !call {
+		// Chromium loads the icon when it likes, even after a test has killed the node.
+		lateIcon := strings.HasSuffix(e.Entry.URL, "/icon.svg") && strings.Contains(e.Entry.Text, "net::ERR_")
+		if e.Entry.Level == log.EntryLevelError && !call && !lateIcon {
 			problem = e.Entry.Text + " " + e.Entry.URL
 		}
 	}

@@ -44,7 +44,8 @@ func TestSignOut(t *testing.T) {
 	evaluate[chromedp.Void](b, "document.querySelector('#account button').click()") // The tab is in the background.
 	b.waitText("h1", "Sign in")
 	other.waitText("h1", "Sign in")
-	if evaluate[bool](other, "/4242|order-1/.test(document.documentElement.textContent + document.querySelector('#search input').value)") {
+	const everything = "document.documentElement.textContent + document.querySelector('#search input').value"
+	if evaluate[bool](other, "/4242|order-1/.test("+everything+")") {
 		t.Error("the other tab still has the key or its response")
 	}
 

@@ -84,7 +84,8 @@ export async function recordList(options, signal) {
   function newRow(record) {
     const name = maySettle() && options.selectAs(record);
     const box = name ? element('input', {type: 'checkbox', 'aria-label': `Select ${name}`, change: update}) : undefined;
-    const cells = options.columns.map((column, i) => i === 0 ? element('th', {scope: 'row'}) : element('td', {'data-label': column}));
+    const cells = options.columns.map((column, i) =>
+      i === 0 ? element('th', {scope: 'row'}) : element('td', {'data-label': column}));
     return {record, box, cells, element: element('tr', {}, maySettle() && element('td', {class: 'select'}, box), cells)};
   }
 
@@ -125,7 +126,8 @@ export async function recordList(options, signal) {
   if (!live.cluster) nextLoad = 0;
   live.addEventListener('cluster', () => {
     for (const at of body.querySelectorAll('.age')) at.textContent = since(at.dateTime);
-    const isInUse = selected().length > 0; // Rows must not move while the operator selects them.
+    // Rows must not move while the operator selects them, but a load that has failed is repeated.
+    const isInUse = selected().length > 0 && problem.textContent === '';
     if (Date.now() >= nextLoad && !isInUse) reload();
   }, {signal});
   return element('div', {}, problem, table, more);

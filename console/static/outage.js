@@ -19,7 +19,8 @@ export function describeOutage({code, message}) {
   if (!message.includes('a majority of the nodes')) return {headline: 'This node cannot serve the page', details: [message]};
   const details = [
     'It responds, and can replay the responses that it has, but it refuses new protected requests.',
-    'Start the other nodes again, or check the network. If their disks are lost, see docs/backup.md#recover-from-a-lost-majority.',
+    'Start the other nodes again, or check the network. ' +
+      'If their disks are lost, see docs/backup.md#recover-from-a-lost-majority.',
   ];
   if (message.includes('checking the token')) {
     details.push('It cannot check a stored token now. To see its status, sign in with a token from the tokens file.');

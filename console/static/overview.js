@@ -4,9 +4,8 @@ import {bytes, element, number, plural, replaceIfChanged, since, time} from './d
 import {chart} from './chart.js';
 import {live, resumingCount, stoppedCount, unfinishedCount, unknownCount} from './live.js';
 import {digestLink, unfinishedLink} from './records.js';
-import {showReports} from './reports.js';
+import {showReports, unconfirmedLink} from './reports.js';
 import {mayChooseTenant, mayReadTraffic, session} from './session.js';
-import {unconfirmedLink} from './unconfirmed.js';
 
 const maxNotices = 12;
 const headlines = {degraded: 'The cluster needs attention', no_majority: 'New protected requests are refused'};
@@ -30,7 +29,8 @@ export function overview(_parameters, signal) {
     ],
   });
   const unknownKeys = chart({
-    title: 'Keys with an unknown outcome', stacked: true, format: value => Number.isInteger(value) ? number(value) : '',
+    title: 'Keys with an unknown outcome', stacked: true,
+    format: value => Number.isInteger(value) ? number(value) : '',
     series: [{name: 'unknown', label: 'Unknown', color: 'red'}],
   });
   const latency = chart({
@@ -116,10 +116,14 @@ function assess(cluster) {
   if (cluster.members.some(hasLostKeys)) return {state: 'no_majority', headline: 'The cluster has lost keys'};
   if (cluster.health !== 'healthy') return {state: cluster.health, headline: headlines[cluster.health]};
   if (cluster.warnings?.some(({kind}) => kind === 'breaker')) return degraded('Your service is in trouble');
-  if (unknown > 0) return degraded(`${plural(unknown, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, '#unknown');
-  if (stopped > 0) return degraded(`${plural(stopped, 'operation waits', 'operations wait')} for a person`, unfinishedLink);
-  if (unfinished + resuming > 0) return degraded(`${plural(unfinished + resuming, 'operation is', 'operations are')} unfinished`, unfinishedLink);
-  if (unconfirmed > 0) return degraded(`${plural(unconfirmed, 'paid order is', 'paid orders are')} unconfirmed`, unconfirmedLink());
+  for (const [count, one, many, link] of [
+    [unknown, 'unknown outcome needs to be settled', 'unknown outcomes need to be settled', '#unknown'],
+    [stopped, 'operation waits for a person', 'operations wait for a person', unfinishedLink],
+    [unfinished + resuming, 'operation is unfinished', 'operations are unfinished', unfinishedLink],
+    [unconfirmed, 'paid order is unconfirmed', 'paid orders are unconfirmed', unconfirmedLink()],
+  ]) {
+    if (count > 0) return degraded(plural(count, one, many), link);
+  }
   if (hasWarnings(cluster)) return degraded('Some operations may be unprotected');
   return {state: 'healthy', headline: 'All is well'};
 }

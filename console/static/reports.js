@@ -1,9 +1,13 @@
 // The cards about unconfirmed orders, routes that only observe, requests that match no route, and refused Redis commands.
 
 import {element, number, plural, replaceIfChanged, time} from './dom.js';
-import {unconfirmedAdvice, unconfirmedLink} from './unconfirmed.js';
+import {mayReadDecisions} from './session.js';
 
-export {unconfirmedAdvice};
+export const unconfirmedAdvice = 'The handler was interrupted, so the rest of it may not have run. ' +
+  'Check the order in your service, and complete or refund it there. Do not delete the key or allow another payment.';
+
+/** unconfirmedLink returns the address of the list, or false if the token may not read it. */
+export function unconfirmedLink() { return mayReadDecisions() && '#unconfirmed'; }
 
 const columns = {
   first: 'First requests',

@@ -61,7 +61,8 @@ function bodyView(data) {
   } catch {
     return element('div', {},
       element('pre', {class: 'dump', tabindex: '0', 'aria-label': 'Body'}, hexDump(data.subarray(0, maxDump))),
-      data.length > maxDump && element('p', {class: 'hint'}, `These are the first ${number(maxDump)} of ${plural(data.length, 'byte')}.`));
+      data.length > maxDump && element('p', {class: 'hint'},
+        `These are the first ${number(maxDump)} of ${plural(data.length, 'byte')}.`));
   }
   return textView(indentJSON(text));
 }

@@ -90,18 +90,21 @@ function resultInputs(records) {
   const group = (legend, ...fields) => element('fieldset', {}, element('legend', {}, legend), fields);
   const textarea = properties => element('textarea', {rows: 3, spellcheck: 'false', ...properties});
   const placeholder = '{"id": "ch_123"}';
-  const json = textarea({name: 'result', required: true, placeholder, input: () => json.setCustomValidity(resultProblem(json.value))});
-  const [legend, source] = records[0].operation ?
-    ['Its callers receive this as the result of a successful call', 'the operation’s function would have returned, with all fields that its callers use'] :
-    [`${one ? 'The step' : 'Each of these steps'} returns this result to its handler`, 'the step’s function would have returned, with all fields that later steps use'];
+  const json = textarea({name: 'result', required: true, placeholder});
+  json.addEventListener('input', () => json.setCustomValidity(resultProblem(json.value)));
+  const isNamed = records[0].operation !== undefined;
+  const legend = isNamed ? 'Its callers receive this as the result of a successful call' :
+    `${one ? 'The step' : 'Each of these steps'} returns this result to its handler`;
+  const hint = `Enter what the ${isNamed ? 'operation' : 'step'}’s function would have returned, with all fields that ` +
+    `${isNamed ? 'its callers' : 'later steps'} use. If it returns nothing, enter null.`;
   return element('fieldset', {class: 'inputs', hidden: true, disabled: true},
     records.some(record => !isMarker(record) && !returnsJSON(record)) && group(
       one ? 'Retries receive this response' : 'Retries of all these requests receive this response',
       field('Status', element('input', {name: 'status', type: 'number', min: 200, max: 599, required: true, placeholder: '201'})),
       field('Body', textarea({name: 'body', placeholder}))),
-    records.some(isMarker) && group('The application reads this value from its Redis key', field('Value', textarea({name: 'value'}))),
-    records.some(returnsJSON) && group(legend, field('Result as JSON', json),
-      element('p', {class: 'hint'}, `Enter what ${source}. If it returns nothing, enter null.`)));
+    records.some(isMarker) && group('The application reads this value from its Redis key',
+      field('Value', textarea({name: 'value'}))),
+    records.some(returnsJSON) && group(legend, field('Result as JSON', json), element('p', {class: 'hint'}, hint)));
 }
 
 // send settles a record only if its token has not changed since the page loaded it.

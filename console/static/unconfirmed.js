@@ -5,15 +5,9 @@ import {keyPath, post} from './api.js';
 import {askDecision} from './decision.js';
 import {age, recordList} from './list.js';
 import {keyLink, requestLine} from './records.js';
-import {mayReadDecisions} from './session.js';
+import {unconfirmedAdvice} from './reports.js';
 
 /** @typedef {import('./guards.js').Operation} Operation */
-
-export const unconfirmedAdvice = 'The handler was interrupted, so the rest of it may not have run. ' +
-  'Check the order in your service, and complete or refund it there. Do not delete the key or allow another payment.';
-
-/** unconfirmedLink returns the address of the list, or false if the token may not read it. */
-export function unconfirmedLink() { return mayReadDecisions() && '#unconfirmed'; }
 
 /**
  * unconfirmedPage returns the page.

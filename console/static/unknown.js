@@ -79,10 +79,12 @@ function settleButton(selected) {
 
 function cells(record) {
   const {key, tenant, attempt, attempts, step, unfinished, operation, unknown_reason} = record;
+  const name = isMarker(record) ? key : element('a', {href: keyLink(record)}, keyName(record));
   const strong = text => element('strong', {class: 'unfinished'}, text);
-  const progress = operation ? [strong(progressText(operation)), ' Its last attempt: '] : unfinished && [strong('Unfinished.'), ' Why it stopped: '];
+  const progress = operation ? [strong(progressText(operation)), ' Its last attempt: '] :
+    unfinished && [strong('Unfinished.'), ' Why it stopped: '];
   return [
-    [isMarker(record) ? key : element('a', {href: keyLink(record)}, keyName(record)), element('small', {}, tenant, step && ` · ${key}`)],
+    [name, element('small', {}, tenant, step && ` · ${key}`)],
     [requestLine(record) || '–', lookupNote(record)],
     age(unknownSince(record)),
     attempts?.at(-1).number || attempt,
