@@ -49,19 +49,21 @@ func (b *browser) openUnknown(url, token string) {
 // TestFilterLimitsSelection releases the keys of one route, while the second page also has keys of another.
 func TestFilterLimitsSelection(t *testing.T) {
 	c, b := startCluster(t), startBrowser(t)
-	c.leaveUnknown("charge-", "POST /charge", 210)
-	c.leaveUnknown("refund-", "POST /refund", 20)
+	c.leaveUnknown("charge-", "POST /charge", 4)
+	c.leaveUnknown("refund-", "POST /refund", 200)
+	c.leaveUnknown("tip-", "POST /charge", 4)
 	b.openUnknown(c.URLs()[0], c.operator)
 	b.run(chromedp.SendKeys(chromedp.CSS("[aria-label=Filter]"), "POST /charge"))
 	b.click("button", "Show more")
-	b.waitText("h1", "230 unknown outcomes")
+	b.waitText("h1", "208 unknown outcomes")
 	b.toggle("all")
-	b.click("button", "Settle 210 keys…")
-	b.waitFor("document.querySelectorAll('dialog li').length === 210")
-	b.release("Release 210 keys")
-	b.waitText("h1", "20 unknown outcomes")
+	b.click("button", "Settle 8 keys…")
+	b.waitFor("document.querySelectorAll('dialog li').length === 8")
+	b.release("Release 8 keys")
+	b.waitText("h1", "200 unknown outcomes")
 	c.wantUnknown("charge-", 0)
-	c.wantUnknown("refund-", 20)
+	c.wantUnknown("tip-", 0)
+	c.wantUnknown("refund-", 200)
 }
 
 // TestListStaysCurrent replaces a key with another one, so that the total is the same.
