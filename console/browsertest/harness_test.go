@@ -223,7 +223,9 @@ func (b *browser) listen(event any) {
 	case *log.EventEntryAdded:
 		call := e.Entry.Source == log.EntrySourceNetwork &&
 			(strings.Contains(e.Entry.URL, "/ui/v1/") || strings.HasSuffix(e.Entry.URL, "/ui/session") || strings.HasSuffix(e.Entry.URL, "/orders"))
-		if e.Entry.Level == log.EntryLevelError && !call {
+		// Chromium loads the icon when it likes, even after a test has killed the node.
+		lateIcon := strings.HasSuffix(e.Entry.URL, "/icon.svg") && strings.Contains(e.Entry.Text, "net::ERR_")
+		if e.Entry.Level == log.EntryLevelError && !call && !lateIcon {
 			problem = e.Entry.Text + " " + e.Entry.URL
 		}
 	}
@@ -338,7 +340,7 @@ type device struct {
 }
 
 var (
-	phone   = device{"phone", 390, 844}
+	phone   = device{"phone", 375, 812}
 	desktop = device{"desktop", 1280, 800}
 )
 
