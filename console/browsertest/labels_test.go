@@ -229,7 +229,7 @@ func TestAllowAnother(t *testing.T) {
 	b.waitText(".subject", "order, under the name "+payRoute)
 	b.screenshot("guarded-key")
 	b.click("button", "Allow another…")
-	b.waitTexts("dialog li", "pay-m")
+	b.waitTexts("dialog .others li", "pay-m")
 	b.checkPage("allow")
 	b.screenshot("allow")
 	b.run(chromedp.SendKeys(reason, " \r"))

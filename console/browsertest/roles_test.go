@@ -15,7 +15,7 @@ func TestClient(t *testing.T) {
 	c.payUnknown(c.Nodes[0], "globex", "order-1043")
 	c.resolve("acme", "order-2001", newResponse(`{"id":"ch_7001"}`), "found as ch_7001 at the bank")
 	b.signIn(c.URLs()[0], c.user)
-	b.waitTexts("main h2", "Requests per second", "Time to store an outcome", "Nodes") // no warnings, because they name tenants
+	b.waitTexts("main h2", "Requests per second", "Keys with an unknown outcome", "Time to store an outcome", "Nodes") // no warnings, because they name tenants
 
 	b.click("nav a", "Unknown outcomes")
 	b.waitTexts("tbody th a", "order-2002")

@@ -129,14 +129,14 @@ func pasteGroupCommands(c *cluster, b *browser) {
 func settleOneService(c *cluster, b *browser) {
 	b.click(".services a", "All services")
 	b.waitTexts("h1", "2 unknown outcomes")
-	b.click("thead input", "")
+	b.toggle("all")
 	b.waitTexts("main button:disabled", "Select keys of only one service")
 	b.checkPage("services")
 	b.screenshot("services-unknown")
 
 	b.click(".services a", "billing")
 	b.waitTexts("h1", "1 unknown outcome in the service billing")
-	b.click("thead input", "")
+	b.toggle("all")
 	b.click("main button", "Settle 1 key")
 	b.waitTexts("dialog h2", "Did this operation in the service billing happen?")
 	b.click("dialog label", "No, it did not happen")
@@ -208,7 +208,8 @@ func readUnconfirmedOrder(c *cluster, b *browser) {
 		c.t.Fatal(err)
 	}
 	b.click("nav a", "Overview")
-	b.click(".unconfirmed a", "A-5")
+	b.click(".unconfirmed a", "Show the orders")
+	b.click("tbody a", "A-5")
 	b.waitTexts(".eyebrow, .guess", "card · ann in the service default")
 }
 

@@ -76,6 +76,7 @@ export function settlingEffect(records, happened) {
   const it = records.length === 1 ? 'This key' : 'Each key that has a guard';
   const lasting = guarded.filter(record => record.once_per ?? record.pays);
   if (!happened || lasting.length === 0) return [`${it} then no longer blocks `, keys, '.'];
+  const hasStatus = lasting.some(record => !record.operation && !record.step); // The others get only a result.
   return [`${it} `, lasting.length === guarded.length ? '' : 'of the kind once_per or pays ', 'then keeps blocking ', keys,
-    '. But a 4xx status other than 408 can count as a decline, which lets a new key run.'];
+    '.', hasStatus && ' But a 4xx status other than 408 can count as a decline, which lets a new key run.'];
 }

@@ -16,6 +16,7 @@ import {searchPage} from './search.js';
 import {settle} from './settle.js';
 import {blockingSteps, stepsView} from './steps.js';
 import {sentenceView} from './story.js';
+import {markAsChecked} from './unconfirmed.js';
 
 const refreshInterval = 3000; // milliseconds
 const orderPaid = 'The lookup said that the order is paid';
@@ -83,7 +84,12 @@ function sections(record, history, refresh) {
 // settleButtons returns a button for each decision that the cluster accepts now.
 function settleButtons(record, {steps}, refresh) {
   const button = (label, target, style) => element('button', {class: style, click: () => settle([target], refresh)}, label);
-  if (record.blocks && hasEnded(record)) return element('button', {click: () => allow(record, guardsOf(record)[0], refresh)}, 'Allow another…');
+  if (hasEnded(record)) {
+    return [
+      record.unconfirmed && element('button', {class: 'primary', click: () => markAsChecked([record], refresh)}, 'Mark as checked…'),
+      record.blocks && element('button', {click: () => allow(record, guardsOf(record)[0], refresh)}, 'Allow another…'),
+    ];
+  }
   if (record.state !== 'unknown') return [];
   if (!record.unfinished && !record.steps) return button('Settle…', record, 'primary');
   const blocking = blockingSteps(steps);
