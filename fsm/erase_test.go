@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -212,5 +213,16 @@ func TestErasedSession(t *testing.T) {
 	session, _ := table.Session("s")
 	if got, err := fsm.ValueResults(results[3], 1); err != nil || !got[0].Erased || bytes.Contains(session.Append(nil), []byte(card)) {
 		t.Errorf("got %+v, %v, and the session %q", got, err, session.Append(nil))
+	}
+}
+
+// TestQuestionInGapIsLabeled verifies that an erasure by label can find the row of an unused key that is being looked up.
+func TestQuestionInGapIsLabeled(t *testing.T) {
+	s := &session{table: fsmtest.NewTable()}
+	for _, line := range []string{"1s tick", "1s restore", "2s reserve a owner=o label=7 lookup=1s"} {
+		s.run(t, strings.Fields(line))
+	}
+	if row, _ := s.table.Row(testID("a")); row.Phase != fsm.PhaseFree || !row.Labeled().HasLabel("label", "7") {
+		t.Errorf("got the phase %d with the labels %v, want an unused key with its label", row.Phase, row.Labeled())
 	}
 }

@@ -69,6 +69,9 @@ func (x executor) checkGap(r *request) (*Row, Outcome, error) {
 	}
 	next.Phase, next.LeaseUntil, next.GapQuietAt = PhaseFree, x.now, quietAt
 	next.describe(r.Reserve)
+	if next.subject() != nil && x.Meta().FeatureLevel() >= admin.ServiceLevel { // An erasure must find its labels.
+		next.CompletedAt = x.now
+	}
 	if r.row.remembers(x.now) {
 		next.edit().Asked = r.row.extra().Asked
 	}
@@ -245,7 +248,7 @@ func (x reader) leaveToOperator(next *Row, asked Asked) {
 	if next.Phase == PhaseFree {
 		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, next.Attempt+1
 	}
-	next.Phase, next.UnknownReason = PhaseUnknown, stored.AmbiguousInTable
+	next.Phase, next.UnknownReason, next.CompletedAt = PhaseUnknown, stored.AmbiguousInTable, 0
 	next.ReportedUnknownAt = cmp.Or(next.ReportedUnknownAt, x.now)
 }
 

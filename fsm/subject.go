@@ -11,7 +11,7 @@ import (
 func (r *Row) subject() *onced.Subject { return r.extra().Subject }
 
 // Labeled returns the subject by whose labels the row can be found, or nil. r can be nil. Of the rows with PhaseFree, only
-// those of released keys are indexed, which have a CompletedAt.
+// those with a CompletedAt are indexed: released keys, and questions during a gap.
 func (r *Row) Labeled() *onced.Subject {
 	if r != nil && r.CompletedAt != 0 {
 		return r.subject()
