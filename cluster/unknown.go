@@ -125,7 +125,7 @@ func (s *unknownScan) add(row store.ListRow) {
 	}
 	s.routes[name] = route
 	// The scan sees only some of the records that become unknown while it runs, but the ID of their group would select all.
-	if since <= s.now && s.needsOperator(record) {
+	if since <= s.now && s.needsOperator(record, row.Row) {
 		s.groups.Add(record)
 	}
 
@@ -142,11 +142,11 @@ func (s *unknownScan) add(row store.ListRow) {
 
 // needsOperator reports whether an operator must settle a record, because it has no lookup in the background, or that lookup has had
 // its time. Unfinished operations are resumed instead.
-func (s *unknownScan) needsOperator(r onced.Record) bool {
+func (s *unknownScan) needsOperator(r onced.Record, row *fsm.Row) bool {
 	if r.Unfinished || r.Operation != nil {
 		return false
 	}
-	hasLookup := admin.HasLookup(r) || r.Subject.HasOrder()
+	hasLookup := admin.HasLookup(r) || row.HasOrderLookup()
 	if route := s.gateways.Find(r.RouteDigest); route != nil {
 		hasLookup = route.Lookup
 	}

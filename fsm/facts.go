@@ -32,6 +32,7 @@ func FactsOf(id onced.ID, v View) (f admin.Facts, _ error) {
 	if !f.Record.Subject.IsGuarded() {
 		return f, nil
 	}
+	f.NoOrderLookup = r.row.followsOrder() && r.row.Service == "" && !r.row.HasOrderLookup()
 	r.guards = newGuardSet(id.Tenant, f.Record.Subject)
 	o, err := x.findObstacle(r, noID)
 	if err != nil {

@@ -33,6 +33,9 @@ func (x executor) resolve(c *command.Resolve, d *command.Decision) (*Row, Outcom
 		return x.resumeForOperator(d, id, row)
 	case row.Settled() && row.hasResponse(c.Response) && !x.hasErasedResult(row):
 		return row, OutcomeDone, nil
+	case row.awaitsResponse(x.now) && c.Response != nil && x.Meta().FeatureLevel() >= UnconfirmedLevel:
+		next := row.settle(c.Response, x.now) // A lookup in the background has only been faster than the operator.
+		return next, OutcomeDone, x.decide(d, id, row, next)
 	case row.Settled():
 		return x.supplyResult(d, id, row, c.Response)
 	case row.StateAt(x.now) == onced.StateInProgress && !c.Force:

@@ -17,6 +17,9 @@ type OrderLookup struct {
 	AskedAt int64 // of the latest one
 }
 
+// HasOrderLookup reports whether a library looks up the order of the row in the background.
+func (r *Row) HasOrderLookup() bool { return r.extra().OrderLookup != nil && r.followsOrder() }
+
 // orderLookupOf returns the OrderLookup for the attempt of a reserve, or nil.
 func (x reader) orderLookupOf(r *request) *OrderLookup {
 	l := r.Pays.GetLookup()

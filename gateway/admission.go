@@ -140,8 +140,9 @@ func (o *operation) replayWithoutSlot() (onced.ReserveResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), o.g.RequestTimeout)
 	defer cancel()
 	rec, err := o.g.Keeper.Get(ctx, onced.GetRequest{ID: o.id, Stale: true})
+	isKept := rec.Unconfirmed || rec.ExpiresAt.Time().After(time.Now())
 	// An imported record has no fingerprint until a reserve sets it.
-	if err == nil && rec.State == onced.StateCompleted && rec.Fingerprint != "" && rec.ExpiresAt.Time().After(time.Now()) {
+	if err == nil && rec.State == onced.StateCompleted && rec.Fingerprint != "" && isKept {
 		if o.reservation.Matches(rec) {
 			return onced.ReserveResult{Replayed: true, Record: rec}, nil
 		}

@@ -71,7 +71,7 @@ type Deps struct {
 	// Internal accesses the same table as Keeper, but without the tenants' limits. It stores the gateway's
 	// internal records. nil means Keeper.
 	Internal onced.Keeper
-	// Lookups lets the gateway look up orders in the background. nil means Internal, if that implements it.
+	// Lookups lets the gateway look up orders in the background. nil means that it does not.
 	Lookups onced.Lookups
 	// MaxAsync limits the running operations whose clients received 202. 0 means DefaultMaxAsync.
 	MaxAsync int
@@ -176,9 +176,6 @@ func New(c Config, d Deps) (*Gateway, error) {
 	}
 	d.Logger = cmp.Or(d.Logger, slog.Default())
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, DefaultRequestTimeout)
-	if d.Lookups == nil {
-		d.Lookups, _ = d.Internal.(onced.Lookups)
-	}
 	g := &Gateway{Deps: d, upstream: upstream.NewClient(d.Dial), async: make(chan struct{}, cmp.Or(d.MaxAsync, DefaultMaxAsync))}
 	g.bodies.meter = d.Meter
 	g.decoding = make(chan struct{}, 1)

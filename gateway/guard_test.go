@@ -82,7 +82,9 @@ func (s *till) restart() {
 	s.stop()
 	observe := func(e Event) { s.locked(func() { s.outcomes = append(s.outcomes, e.Outcome) }) }
 	var err error
-	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.Dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)), Observe: observe}); err != nil {
+	if s.g, err = New(s.config, Deps{
+		Keeper: s.keeper, Lookups: s.keeper, Dial: s.listener.Dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)), Observe: observe,
+	}); err != nil {
 		s.t.Fatal(err)
 	}
 	if !s.looksUp {

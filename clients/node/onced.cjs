@@ -4268,7 +4268,7 @@ function encodeInput(input) {
 // The node takes the order, and decides what its status means. This module only runs the user's lookup, and repeats the
 // reserve with the answer.
 
-/** @import { Backend, Log, PaymentField, Pays, Question } from './types.cjs' */
+/** @import { Backend, Log, PaymentField, Pays, Question, Refusal } from './types.cjs' */
 
 const maxOrderParts = 4
 const maxOrderInput = 16 << 10 // bytes
@@ -4409,7 +4409,7 @@ function lookUpOrders(client, pays, log) {
       const status = await new Payment({ ...pays, order }, account, log).status(parseDuration(question.within))
       await client.answer(question, { order_status: status, proof: pays.proof }, { scope: question.scope, account }, background)
     } catch (error) {
-      const isOutdated = error instanceof OncedError && error.code === 'stale_token'
+      const isOutdated = /** @type {Refusal} */ (error).code === 'stale_token'
       if (!isOutdated && !background?.aborted) log.warn(`onced: storing the status of an order failed: ${error}`)
     }
   }
@@ -4752,8 +4752,8 @@ class Client {
   }
 
   /** Sends the result of a lookup. */
-  answer({ key, token }, { response, ...answer }, options, background) {
-    const body = () => ({ token, ...answer, ...response && completion(response) })
+  answer({ key, token }, answer, options, background) {
+    const body = () => ({ token, ...answer, ...answer.response && completion(answer.response) })
     const timeout = Math.min(this.timeout, callTimeout)
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }
@@ -8320,4 +8320,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.9c4eb0a9c822ca35')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.03ea7d79fa90e7a1')] ??= module.exports

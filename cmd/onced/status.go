@@ -362,7 +362,7 @@ func (r *statusReport) printUnconfirmedOrders(w io.Writer) {
 	if n := r.UnconfirmedOrders.Count; n > 0 {
 		fmt.Fprintf(w, "\nwarning: %s unconfirmed; see docs/troubleshooting.md#an-order-is-unconfirmed\n"+
 			"To list the orders, and to mark them as checked afterward:\n\n"+
-			"  onced keys list --unconfirmed\n  onced keys check --reason TEXT\n", english.Plural(n, "order is", "orders are"))
+			"  onced keys list --unconfirmed\n  onced keys check --all --reason TEXT\n", english.Plural(n, "order is", "orders are"))
 	}
 }
 

@@ -61,7 +61,8 @@ export async function keyPage({tenant, scope, key, digest, service, guessed}, si
 // sections returns the content of the page. refresh updates the page after the key is settled.
 function sections(record, history, refresh) {
   const {result, headline, details = [], retry, block, standing = []} = history.story;
-  const failed = ['declined', 'payment failed', 'may have succeeded'].includes(result), {step, tenant} = record;
+  const {step, tenant} = record;
+  const failed = record.unconfirmed || ['declined', 'payment failed', 'may have succeeded'].includes(result);
   return [
     element('section', {class: `answer ${failed ? 'failed' : record.unfinished ? 'unfinished' : record.state}`},
       element('p', {class: 'eyebrow'},

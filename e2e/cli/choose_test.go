@@ -56,7 +56,7 @@ func TestStrayNodeAlone(t *testing.T) {
 	for _, command := range []string{
 		"backup " + dir + "/backup", "backup --stale " + dir + "/backup", "export " + dir + "/export", "import jsonl " + rig.WriteFile(t, ""),
 		"keys get paid", "keys list", "keys list --label order=1", "keys forget paid", "keys resolve paid --outcome released --reason r",
-		"keys erase paid --reason r", "keys allow paid --reason r", "keys resume paid --reason r", "keys check --reason r",
+		"keys erase paid --reason r", "keys allow paid --reason r", "keys resume paid --reason r", "keys check --all --reason r",
 		"routes", "routes accept --yes", "gap start --yes", "gap end --yes",
 		"token list", "token create --name a --role admin", "token revoke a", "token confirm --all",
 		"compare", "incident clear", "members list", "members remove n1", "upgrade check", "bench", "secret --remove-old " + secret,

@@ -30,9 +30,10 @@ func TestCheckOrders(t *testing.T) {
 		t.Errorf("an unconfirmed order does not expire:\n%s", list)
 	}
 
-	rig.WantOutput(t, env, "keys check --yes", rig.ExitRefused, "--reason")
-	rig.WantOutput(t, env, "keys check --reason=r", rig.ExitRefused, "nothing was changed")
-	rig.WantOutput(t, env, "keys check --dry-run --tenant=t2", rig.ExitDone, "This marks 9 orders")
+	rig.WantOutput(t, env, "keys check --all --yes", rig.ExitRefused, "--reason")
+	rig.WantOutput(t, env, "keys check --reason=r --yes", rig.ExitRefused, "name the orders, or use --all")
+	rig.WantOutput(t, env, "keys check --all --reason=r", rig.ExitRefused, "nothing was changed")
+	rig.WantOutput(t, env, "keys check --all --dry-run --tenant=t2", rig.ExitDone, "This marks 9 orders")
 	rig.WantOutput(t, env, "keys check A-4 B-1 --reason=r --yes", rig.ExitFailed, "B-1 is not an unconfirmed order")
 	rig.WantOutput(t, env, "keys check c-k4 --reason=r --yes", rig.ExitFailed, "c-k4 is not an unconfirmed order")
 	o.Fail("empty", "keys", "check", "", "--reason=r", "--yes")
@@ -47,7 +48,7 @@ func TestCheckOrders(t *testing.T) {
 	moved := rig.OrdersAt(t, rig.StartNode(t, nil).API, "")
 	moved.Run("import", "jsonl", rig.WriteFile(t, o.Run("export", "-")))
 	for _, cluster := range []rig.Orders{o, moved} {
-		rig.WantText(t, cluster.Run("keys", "check", "--reason=shipped", "--yes"), "25 checked, 0 changed")
+		rig.WantText(t, cluster.Run("keys", "check", "--all", "--reason=shipped", "--yes"), "25 checked, 0 changed")
 		cluster.WantListed("", "--unconfirmed")
 		cluster.Want(onced.CodeGuardDone, cluster.Answered(rig.Paying("acme", "again", "A-7"), onced.OrderUnpaid))
 	}

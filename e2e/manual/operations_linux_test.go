@@ -30,7 +30,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.settleKeys()
 	g.settleStep()
 	g.run(1, "onced keys list --unconfirmed", "0 records")
-	g.run(1, "onced keys check --reason", "0 records")
+	g.run(1, "onced keys check --all --reason", "0 records")
 	g.settleRedisKey()
 	g.upgrade()
 	g.changeMembers()

@@ -228,7 +228,7 @@ func (o *opened) checkUnconfirmed() {
 		}
 		return nil
 	})
-	o.operate("keys", "check", "--reason=shipped", "--yes")
+	o.operate("keys", "check", "--all", "--reason=shipped", "--yes")
 	if got := list(); strings.Contains(got, "settled") {
 		o.Errorf("after the check, the unconfirmed orders are %s", got)
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file predicts a retry. A node does not know the options of a route, such as wait, so a sentence must hold for all of them.
@@ -12,8 +13,10 @@ import (
 func (h *KeyHistory) retry() Sentence {
 	r := h.Record
 	switch {
-	case h.Observing:
-		return say("A retry now can run the operation again, because its route only observes. Guards refuse nothing there.")
+	case h.Observing: // Another service can have a route with the same name.
+		return say("A route with this name only observes. There, a retry can run the operation again, and guards refuse nothing.")
+	case r.Scope == stored.KeylessScope && r.Subject.HasOrder():
+		return say("The request had no key, so a later one gets no replay. The lookup and the other keys of its order decide whether that runs.")
 	case r.Scope == onced.StepScope:
 		return h.stepRetry()
 	case r.State == onced.StateAbsent && len(h.Remembered) > 0:

@@ -44,6 +44,7 @@ type Facts struct {
 	GapSince      onced.Instant // the start of a gap that can hide an attempt, or 0
 	KeepsAttempts bool          // the feature level is high enough for that
 	NoLookup      bool          // the gateway's route is known to have none
+	NoOrderLookup bool          // no library looks the order up in the background, and no gateway has sent the attempt
 
 	Observing  bool // the route has just reported that it only observes
 	Observed   bool // it has done so within a day
@@ -118,7 +119,8 @@ func (h *KeyHistory) state(isSure bool) (Sentence, []Sentence) {
 	case r.OrderStatus == onced.OrderPaid:
 		details := []Sentence{say("This request or another one has paid it. No response is stored.")}
 		if r.Unconfirmed {
-			details = append(details, say("It is unconfirmed: %s.", UnconfirmedAdvice))
+			details = append(details, say("It is unconfirmed, because the rest of its handler may not have run."),
+				say("Check the order in your service, and complete or refund it there. Do not delete the key or allow another payment."))
 		}
 		if r.ExpiresAt == 0 {
 			details = append(details, say("The record is kept until an operator marks the order as checked, or erases it."))
@@ -148,6 +150,9 @@ func (h *KeyHistory) state(isSure bool) (Sentence, []Sentence) {
 	if h.NoLookup {
 		details = append(details, say("Its route has no lookup, so the key waits for an operator or a late response."))
 	}
+	if h.NoOrderLookup {
+		details = append(details, say("Only another attempt looks its order up. A lookup in the background needs a lookupName in pays."))
+	}
 	return say("The %s may or may not have happened", it), details
 }
 
@@ -156,6 +161,12 @@ func (h *KeyHistory) lastAttempt() (last onced.Attempt) {
 		last = h.Attempts[n-1]
 	}
 	return last
+}
+
+// WasFreedByLookup reports whether a lookup has found no sign of the key's last attempt.
+func (h *KeyHistory) WasFreedByLookup() bool {
+	last := h.lastAttempt()
+	return last.Outcome == onced.AttemptNotExecuted && last.SettledBy == onced.ByLookup
 }
 
 func decided(action string, d Decision) (Sentence, []Sentence) {
@@ -180,7 +191,7 @@ func (h *KeyHistory) absence() (Sentence, []Sentence) {
 		return decided("Deleted", h.Decisions[i])
 	case i >= 0:
 		return decided("Released", h.Decisions[i])
-	case last.SettledBy == onced.ByLookup:
+	case h.WasFreedByLookup():
 		return say("A lookup freed the key"), nil
 	case len(h.Attempts) > 0:
 		return say("The key was released"), nil
@@ -253,7 +264,7 @@ func (h *KeyHistory) doubts() []Sentence {
 		sentences = append(sentences, Sentence{Text: "An attempt from before the gap of {time} may have run without a record.", Time: h.GapSince})
 	}
 	if h.Observed {
-		sentences = append(sentences, say("Its route has only observed within the last day, so duplicates may have run too."))
+		sentences = append(sentences, say("A route with this name has only observed within the last day, so duplicates may have run too."))
 	}
 	for _, step := range h.Steps {
 		state := step.State(h.Now)

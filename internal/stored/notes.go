@@ -16,6 +16,9 @@ import (
 // NotificationTenant has the notes and events of the notifier.
 const NotificationTenant = "onced:notifications"
 
+// KeylessScope is the scope of the keys that a gateway invents for payments without one.
+const KeylessScope = "keyless"
+
 // The kinds of internal records that store a response.
 const (
 	RedirectNote = "redirect"

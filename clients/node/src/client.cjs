@@ -147,8 +147,8 @@ class Client {
   }
 
   /** Sends the result of a lookup. */
-  answer({ key, token }, { response, ...answer }, options, background) {
-    const body = () => ({ token, ...answer, ...response && completion(response) })
+  answer({ key, token }, answer, options, background) {
+    const body = () => ({ token, ...answer, ...answer.response && completion(answer.response) })
     const timeout = Math.min(this.timeout, callTimeout)
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }

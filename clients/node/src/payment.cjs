@@ -12,7 +12,7 @@ const { maxQuestions } = require('./lookups.cjs')
 const { parseDuration } = require('./options.cjs')
 const { flawOfLabel, isPlainObject, labelText } = require('./subject.cjs')
 
-/** @import { Backend, Log, PaymentField, Pays, Question } from './types.cjs' */
+/** @import { Backend, Log, PaymentField, Pays, Question, Refusal } from './types.cjs' */
 
 const maxOrderParts = 4
 const maxOrderInput = 16 << 10 // bytes
@@ -153,7 +153,7 @@ function lookUpOrders(client, pays, log) {
       const status = await new Payment({ ...pays, order }, account, log).status(parseDuration(question.within))
       await client.answer(question, { order_status: status, proof: pays.proof }, { scope: question.scope, account }, background)
     } catch (error) {
-      const isOutdated = error instanceof OncedError && error.code === 'stale_token'
+      const isOutdated = /** @type {Refusal} */ (error).code === 'stale_token'
       if (!isOutdated && !background?.aborted) log.warn(`onced: storing the status of an order failed: ${error}`)
     }
   }

@@ -45,6 +45,10 @@ func (k *Calls) decide(ctx context.Context, id onced.ID, token onced.Token, c *c
 			code = onced.CodeAlreadyCompleted
 		}
 		return onced.Record{}, decidedProblem(code, d, record)
+	case result.Outcome == fsm.OutcomeStaleToken:
+		p := fsm.ProblemOf(id, result)
+		p.Detail = "the record has another token, so it is about another attempt; this call has changed nothing"
+		return onced.Record{}, p
 	}
 	return onced.Record{}, fsm.ProblemOf(id, result)
 }

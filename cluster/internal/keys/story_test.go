@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -90,7 +91,7 @@ func eraseAfter(s *shop, p plan) {
 	s.must(err)
 }
 
-const observes = "can run the operation again, because its route only observes. Guards refuse nothing there."
+const observes = "A route with this name only observes. There, a retry can run the operation again, and guards refuse nothing."
 
 // promises returns the outcomes that each sentence allows in a shop. It uses only the conditions that the sentence names.
 func promises(s *shop) map[string][]string {
@@ -170,6 +171,25 @@ func compareWithRetry(s *shop) {
 	})
 	if got := s.send("k"); !slices.Contains(allowed, got) {
 		s.t.Errorf("the outcome is %s, but the node has said %q, which allows %v", got, story.Retry.Text, allowed)
+	}
+}
+
+func TestStoryNamesWhatIsMissing(t *testing.T) {
+	paid := &onced.Subject{Labels: map[string]string{"order": "7"}, Pays: onced.OrderGuard{Label: "order", Name: "payment"}}
+	keyless := admin.KeyHistory{Facts: admin.Facts{Record: onced.Record{
+		ID: onced.ID{Scope: stored.KeylessScope}, State: onced.StateCompleted, Subject: paid, Declined: true,
+	}}}
+	if text := keyless.Tell().Retry.Text; !strings.Contains(text, "gets no replay") {
+		t.Errorf("a request without a key runs again after a decline, but the node says %q", text)
+	}
+	for want, front := range map[bool]func(*shop, *reports.Store) http.Handler{true: inMiddleware, false: behindGateway} {
+		testenv.InVirtualTime(t, func(t *testing.T) {
+			s := newShop(t, routeKind{pays: true}, front)
+			keyStates["unknown and charged"](s)
+			if details := fmt.Sprint(s.story("k").Details); strings.Contains(details, "needs a lookupName") != want {
+				t.Errorf("got %s, want the advice about lookupName: %t", details, want)
+			}
+		})
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 // and its lookup allow or refuse.
 
 // KeylessScope is the scope of invented keys. No route reads a key in this scope from a request, or looks one up.
-const KeylessScope = "keyless"
+const KeylessScope = stored.KeylessScope
 
 const (
 	window   = time.Second     // how long a result is shared after its attempt

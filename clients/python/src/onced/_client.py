@@ -126,13 +126,13 @@ class Client:
         """
         return Lookup(_Poller(self, name, scope or "", function, declined=declined))
 
-    def look_up_orders(self, **pays: Any) -> Callable[[], None]:
+    def look_up_orders(self, *, lookup_name: str, **pays: Any) -> Callable[[], None]:
         """Settles interrupted payments in the background. Call it when the process starts. The result stops it.
 
         It is responsible for the calls of once whose Pays has the same lookup_name and name. Its arguments are those of
         Pays, without order.
         """
-        return _OrderPoller(self, Pays(None, **pays)).close
+        return _OrderPoller(self, Pays(None, lookup_name=lookup_name, **pays)).close
 
     def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
         """Registers an operation that this process also resumes in the background. Call it when the process starts.
@@ -455,9 +455,9 @@ class AsyncClient:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
         return self._client.lookup(name, function, scope=scope, declined=declined)
 
-    def look_up_orders(self, **pays: Any) -> Callable[[], None]:
+    def look_up_orders(self, *, lookup_name: str, **pays: Any) -> Callable[[], None]:
         """Is like Client.look_up_orders. Call it in the event loop that the lookup needs."""
-        return self._client.look_up_orders(**pays)
+        return self._client.look_up_orders(lookup_name=lookup_name, **pays)
 
     def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
         """Is like Client.operation, and not asynchronous. Call it in the event loop in which the resumes must run."""

@@ -16,7 +16,8 @@ import (
 )
 
 type keysCheck struct {
-	Orders []string `arg:"" optional:"" name:"order" help:"The numbers or keys of the orders. The default is all unconfirmed orders."`
+	Orders []string `arg:"" optional:"" name:"order" help:"The numbers or keys of the orders."`
+	All    bool     `help:"Check all unconfirmed orders instead."`
 	cli.ClusterFlags
 	Reason string `placeholder:"TEXT" help:"Reason for the history and the audit log (required)."`
 	cli.ConfirmFlags
@@ -27,6 +28,9 @@ func (c *keysCheck) Run(a *cli.App, parsed *kong.Context) error {
 	if err := errors.Join(checkReason(c.Reason), refuseEmptyFlags(parsed, map[string]string{"tenant": c.Tenant})); err != nil {
 		return err
 	}
+	if c.All == (len(c.Orders) > 0) { // An unset variable in a script must not select all.
+		return cli.Refuse(errors.New("name the orders, or use --all"))
+	}
 	if strings.TrimSpace(c.Reason) == "" && !c.DryRun {
 		return errNoReason
 	}
@@ -36,7 +40,7 @@ func (c *keysCheck) Run(a *cli.App, parsed *kong.Context) error {
 			return err
 		}
 		if c.DryRun || !c.JSON() {
-			list := recordList{w: a.Stdout, json: c.JSON(), tenants: c.Tenant == ""}
+			list := recordList{w: a.Stdout, json: c.JSON(), tenants: c.Tenant == "" || len(records) == 0}
 			if err := errors.Join(list.printOperations(records, ""), list.end("")); err != nil || len(records) == 0 {
 				return err
 			}
@@ -55,7 +59,7 @@ func (c *keysCheck) Run(a *cli.App, parsed *kong.Context) error {
 // find returns the records of the named orders, or all unconfirmed ones. A named order may already be checked, so that the
 // node can say by whom.
 func (c *keysCheck) find(ctx context.Context, k cli.KeyClient) (found []onced.Record, _ error) {
-	if len(c.Orders) == 0 {
+	if c.All {
 		return c.listPaid(ctx, k, onced.ListRequest{Unconfirmed: true})
 	}
 	for _, name := range c.Orders {

@@ -193,7 +193,7 @@ func (c *keysErase) confirmErasure(a *cli.App, found onced.EraseResult) (bool, e
 	if isNew := found.Records+found.Values > found.Already; !c.DryRun && (c.Key != nil || !isNew) {
 		return true, nil
 	}
-	text := fmt.Sprintf("This erases the content of %s. Retries then get an error, and do not run. It cannot be undone.\n", describeErased(found))
+	text := fmt.Sprintf("This erases the content of %s. Retries then get an error, and do not run, unless their key is free. It cannot be undone.\n", describeErased(found))
 	if found.Open > 0 {
 		text += fmt.Sprintf("%s running or unknown. No retry or lookup continues an erased operation, so you may have to settle it yourself.\n",
 			english.Plural(int(found.Open), "record is", "records are"))

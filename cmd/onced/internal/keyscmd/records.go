@@ -50,7 +50,9 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h admin.KeyHis
 	row("state", stateName(r))
 	row("summary", sentenceText(story.Headline, now))
 	for _, detail := range story.Details {
-		row("", sentenceText(detail, now))
+		if r.UnknownReason == "" || detail.Value != r.UnknownReason { // It has its own row.
+			row("", sentenceText(detail, now))
+		}
 	}
 	if r.State != onced.StateAbsent {
 		row("attempt", fmt.Sprint(attemptNumber(r)))
@@ -149,6 +151,8 @@ func advice(r onced.Record, h admin.KeyHistory, now time.Time) []string {
 		return []string{"to let the same request run again, use onced keys forget"}
 	case r.Step != nil && r.ExpiresAt == 0 && isResultLost:
 		return []string{lostResultAdvice(onced.ID{Tenant: r.Tenant, Scope: r.Step.Scope, Key: r.Step.Key}, r.Step.Name)}
+	case r.Unconfirmed:
+		return []string{"when the order is complete or refunded, run onced keys check with its number"}
 	case r.State != onced.StateUnknown:
 		return nil
 	case r.Operation != nil:
@@ -164,7 +168,7 @@ func advice(r onced.Record, h admin.KeyHistory, now time.Time) []string {
 	case mayRun(r, now):
 		settle = "wait until " + formatInstant(protect.MayRunUntil(r), now) + ", because the operation may still be running"
 	case mayHaveLookup && r.ErasedAt == 0 && !admin.StaysUnknown(r.UnknownSince(), now):
-		settle = "wait a few minutes if the route has a lookup; otherwise, " + settle
+		settle = "wait a few minutes if a lookup runs in the background; otherwise, " + settle
 	case !hasTimeLimit(r):
 		settle = "make sure that no process is still running the operation, then " + settle
 	}

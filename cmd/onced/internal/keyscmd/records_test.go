@@ -20,7 +20,7 @@ func TestUnknownRecord(t *testing.T) {
 		want  string
 	}{
 		{10 * time.Second, "because the operation may still be running"},
-		{time.Minute, "wait a few minutes if the route has a lookup; otherwise, check"},
+		{time.Minute, "wait a few minutes if a lookup runs in the background; otherwise, check"},
 		{time.Hour, "check whether the operation happened"},
 	} {
 		unknown := onced.InstantOf(time.Now().Add(-tc.since))

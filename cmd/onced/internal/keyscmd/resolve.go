@@ -121,6 +121,9 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
 		if err := search.refuseGuess(ctx, k, keep); err != nil {
 			history, _ := k.KeyHistory(ctx, request.ID) // It only explains the error.
+			if c.Outcome == "released" && c.Step == "" && history.WasFreedByLookup() {
+				return printRecord(a, &c.ClusterFlags, onced.Record{ID: request.ID}, history)
+			}
 			if len(history.Decisions) == 0 {
 				return err
 			}

@@ -291,6 +291,7 @@ func (s *nodeServer) gatewayDeps() gateway.Deps {
 	}
 	d.Routes, d.InNode, d.SecretIsDefault = confine.Routes{Service: own, Next: s.node.Routes()}, true, s.settings.GatewaySecretFile == ""
 	d.Internal = confine.Keeper{Service: own, Next: s.node} // The gateway's own records do not count toward a tenant's limits.
+	d.Lookups = confine.Lookups{Service: own, Next: s.node}
 	d.Secret, d.VerbatimSecret = s.settings.GatewaySecret.Value, s.settings.GatewaySecret.Verbatim
 	d.RequestTimeout, d.Console = s.settings.RequestTimeout, s.publicURL()+console.Path
 	d.Report = func(kind admin.FindingKind, text string) {
