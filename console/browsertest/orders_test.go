@@ -48,7 +48,7 @@ func TestLifeOfOrder(t *testing.T) {
 	b.waitTexts("h1", "1 paid order is unconfirmed")
 	b.click(".unconfirmed a", "Show the orders")
 	b.click("tbody a", "shop/A-1042")
-	b.waitText(".answer", "check the order in your service")
+	b.waitText(".answer", "Check the order in your service")
 	b.lookUp("shop/A-1042")
 	b.waitTexts("td[data-label=Result]", "payment failed (200)", "order paid\nunconfirmed\nblocks new keys")
 	b.click("tbody a", "second-card")

@@ -53,7 +53,7 @@ func TestGetOrder(t *testing.T) {
 	o.Want(onced.CodeGuardDone, o.Answered(rig.Paying("acme", "new", "3"), onced.OrderPaid))
 	rig.AwaitStatus(t, rig.ExitDone, "onced keys list --unconfirmed", "--nodes", api)
 	got := o.Run("keys", "get", "3")
-	rig.WantText(t, got, "check the order in your service")
+	rig.WantText(t, got, "Check the order in your service")
 	rig.WantText(t, got, "after an operator has checked the order")
 	rig.WantText(t, o.Run("keys", "list", "--tenant=acme"), "stays until it is checked")
 	rig.WantFields(t, got, "summary The lookup said that the order is paid\nnext A retry now receives guard_already_done.")
