@@ -61,7 +61,7 @@ func TestCompletion(t *testing.T) {
 			}
 			for typed, want := range map[string]string{
 				"onced ke":                                    "keys",
-				"onced keys ":                                 "allow erase forget get list resolve resume",
+				"onced keys ":                                 "allow check erase forget get list resolve resume",
 				"onced keys list --sta":                       "--state",
 				"onced keys list --state ":                    "completed expired in_progress unknown",
 				"onced keys list --all --state=unk":           "unknown",

@@ -110,7 +110,7 @@ func (g *guide) settleKeys() {
 		g.run(1, single+outcome, want, "order-42", key, "17", fencingToken.FindStringSubmatch(record)[1])
 	}
 	settle("order-0", "completed", "completed")
-	settle("order-1", "released", "the key is free")
+	settle("order-1", "released", "The key is free")
 	g.run(1, "onced keys resolve --all-tenants --route", "1 settled", "START", "1h", "10m", "1ms --yes")
 	g.command("onced keys resolve --report") // TestReportSettlesAnIncident runs it.
 	g.run(1, list, "", "--all-tenants", "--all-tenants --output json >keys.json")
@@ -123,7 +123,7 @@ func (g *guide) settleStep() {
 	s := rig.Shop{T: g.t, API: g.nodes[1].API, Header: http.Header{"Authorization": {"Bearer " + g.token}, "Onced-Tenant": {"acme"}}}
 	step := s.StopAt("order-43", "charge")
 	g.run(1, "onced keys list --unfinished", "order-43")
-	g.run(1, "onced keys resolve --tenant acme order-43", "its next attempt", "21", fmt.Sprint(step.Token))
+	g.run(1, "onced keys resolve --tenant acme order-43", "does not run the step again", "21", fmt.Sprint(step.Token))
 	s.CompleteStep(s.Start("order-43"))
 
 	s.StopNamed("order-44")

@@ -151,7 +151,11 @@ func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
 		if record, err = k.Resolve(ctx, request); err != nil {
 			return explainLost(suggestFlag(err))
 		}
-		return printRecord(a, &c.ClusterFlags, record, admin.KeyHistory{})
+		story := storyOf(record, admin.KeyHistory{}, time.Now())
+		if history, _ := k.KeyHistory(ctx, request.ID); history.Story != nil { // The change stands without it.
+			story.Retry = history.Story.Retry
+		}
+		return printRecord(a, &c.ClusterFlags, record, admin.KeyHistory{Story: story})
 	})
 }
 
