@@ -8,7 +8,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
-	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/protect"
 )
 
@@ -28,26 +27,16 @@ func (r *Resolver) paymentOf(rec onced.Record, request *http.Request) *interrupt
 		return nil
 	}
 	cfg, isClients := r.deps.Settings(), request != nil
-	var policy *routes.Policy // nil if the client's request decides
-	if !isClients {
-		if policy = cfg.PolicyOfRecord(rec); policy == nil || !r.deps.Owns(rec) {
-			return nil
-		}
-		if request, _ = requestOf(cfg, rec); request == nil {
-			return nil
-		}
-	}
-	match, err := cfg.MatchRetry(request)
-	isOtherRoute := policy != nil && match.Policy != policy
-	if err != nil || isOtherRoute || !match.Policy.HasPays() || match.Policy.Observes {
+	s, ok := r.standInFor(cfg, rec, request)
+	if !ok || !s.match.Policy.HasPays() {
 		return nil
 	}
-	payment, target := match.PaymentOf(rec)
+	payment, target := s.match.PaymentOf(rec)
 	if payment == nil {
 		return nil
 	}
 	isTrusted := isClients || cfg.ProbeHeaders != nil || target.Host != ""
-	order := NewOrder(r.deps.Upstream, cfg, match.Policy, request, target)
+	order := NewOrder(r.deps.Upstream, cfg, s.match.Policy, s.request, target)
 	return &interruptedPayment{Order: order, proof: payment.Proof && isTrusted}
 }
 

@@ -362,31 +362,50 @@ func earlier(a, b time.Time) time.Time {
 // request, or nil to create one from the record. It returns nil if no route of this gateway can settle the outcome.
 func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
 	cfg := r.deps.Settings()
-	var policy *routes.Policy // nil if the client's request decides, as for a duplicate
-	if request == nil {
-		if policy = cfg.PolicyForLookup(rec); policy == nil || !r.deps.Owns(rec) {
-			return nil
-		}
-		var hasAccount bool
-		if request, hasAccount = requestOf(cfg, rec); !hasAccount {
-			return nil
-		}
-	}
-	match, err := cfg.MatchRetry(request)
-	if err != nil || !match.Policy.CanProbe() || policy != nil && match.Policy != policy || !match.HasScope(rec.Scope) {
-		return nil
-	}
-	if match.Policy.Observes { // Duplicates reach the service, so "not found" can be wrong a moment later.
+	s, ok := r.standInFor(cfg, rec, request)
+	if !ok || !s.hasAccount || !s.match.Policy.CanProbe() || !s.match.HasScope(rec.Scope) {
 		return nil
 	}
 	q := &Query{
-		Upstream: r.deps.Upstream, Settings: cfg, Match: match, ID: rec.ID, Request: request, RequestTimeout: r.deps.RequestTimeout,
-		Log: r.deps.Logger.With("request_id", outbound.RequestIDOf(request)),
+		Upstream: r.deps.Upstream, Settings: cfg, Match: s.match, ID: rec.ID, Request: s.request, RequestTimeout: r.deps.RequestTimeout,
+		Log: r.deps.Logger.With("request_id", outbound.RequestIDOf(s.request)),
 	}
 	if q.AwaitsOperator(rec) {
 		return nil
 	}
 	return q
+}
+
+// standIn is the request from which a lookup in the background is built.
+type standIn struct {
+	request    *http.Request
+	match      routes.Match
+	hasAccount bool // the request names the account of the record
+}
+
+// standInFor returns the standIn for the unknown attempt of rec. request is the client's request, or nil to create one from
+// the record. ok is false if no route of this gateway may look the attempt up.
+func (r *Resolver) standInFor(cfg *routes.Settings, rec onced.Record, request *http.Request) (s standIn, ok bool) {
+	s = standIn{request: request, hasAccount: true}
+	var policy *routes.Policy // nil if the client's request decides, as for a duplicate
+	if request == nil {
+		policy = cfg.PolicyOfRecord(rec)
+		if policy == nil || !r.deps.Owns(rec) {
+			return s, false
+		}
+		s.request, s.hasAccount = requestOf(cfg, rec)
+		if s.request == nil {
+			return s, false
+		}
+	}
+	var err error
+	s.match, err = cfg.MatchRetry(s.request)
+	isOtherRoute := policy != nil && s.match.Policy != policy
+	if err != nil || isOtherRoute || s.match.Policy == nil {
+		return s, false
+	}
+	// If a route only observes, duplicates reach the service, so a lookup can be wrong a moment later.
+	return s, !s.match.Policy.Observes
 }
 
 // requestOf returns a request with the target of a record and the credentials in lookup_headers, or nil if the record does not
