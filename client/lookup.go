@@ -346,8 +346,10 @@ func answering(a protect.Answerer, r onced.QuestionsRequest) func(context.Contex
 	}
 }
 
+type lookupFunc[T any] = func(context.Context, onced.Question) (T, error)
+
 // counted returns a lookup that counts the running calls of find.
-func counted[T any](find func(context.Context, onced.Question) (T, error), running *atomic.Int64) func(context.Context, onced.Question) (T, error) {
+func counted[T any](find lookupFunc[T], running *atomic.Int64) lookupFunc[T] {
 	return func(ctx context.Context, q onced.Question) (T, error) {
 		running.Add(1)
 		defer running.Add(-1)

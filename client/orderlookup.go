@@ -55,7 +55,7 @@ func (m *middleware) startOrderLookups() error {
 		id := [2]string{p.LookupName, cmp.Or(p.Name, onced.DefaultPaymentName)}
 		if first, ok := started[id]; ok {
 			if first.Proof != p.Proof || reflect.ValueOf(first.Lookup).Pointer() != reflect.ValueOf(p.Lookup).Pointer() {
-				return fmt.Errorf("two routes have the LookupName %q, but another Lookup or Proof; give each its own name", p.LookupName)
+				return fmt.Errorf("two routes share the LookupName %q, but differ in Lookup or Proof; give each its own name", p.LookupName)
 			}
 			continue
 		}

@@ -35,7 +35,7 @@ type Pays struct {
 	// Name is the name within which the order is unique. "" means "payment".
 	Name string
 	// LookupName makes Lookup also settle interrupted payments in the background, where ctx has no values of a request. All
-	// instances of this service share the name, and no other Lookup in the cluster may have it, such as "shop/orders".
+	// instances of this service share the name, such as "shop/orders", and no other Lookup in the cluster may have it.
 	LookupName string
 }
 

@@ -34,7 +34,7 @@ func (m Meta) OrderLookupDue(r *Row) bool {
 	if m.FeatureLevel() < admin.ServiceLevel || r.StateAt(m.Clock) != onced.StateUnknown || !r.followsOrder() {
 		return false
 	}
-	// An earlier lookup could prove nothing, or cancel a payment that is still running.
+	// While the attempt can still run, an answer proves nothing, and a lookup could cancel its payment.
 	due := max(r.mayRunUntil(), m.InGap(r).GapQuietAt)
 	if l := r.Extra.OrderLookup; l != nil {
 		if r.awaitsLookupByKey(max(due+adviceTime, l.AskedAt+1)) {

@@ -1,4 +1,4 @@
-// Prints the sentences of a node, which decides what is said about a key.
+// Displays the sentences that a node has written about a key.
 
 import {element, time} from './dom.js';
 

@@ -32,7 +32,7 @@ func Standing(r onced.Record) (sentences []Sentence) {
 	return sentences
 }
 
-// Block returns which keys the record blocks, and for how long. It is zero if there are none.
+// Block returns a sentence that says which keys the record blocks, and for how long. It is empty if the record blocks none.
 func (f *Facts) Block() Sentence {
 	r := f.Record
 	if !r.Blocks() || f.Idle {

@@ -12,7 +12,7 @@ import (
 
 // This file says what has happened to a key. The console and the commands only print its sentences.
 
-// Sentence is a text for people. It can have the placeholders {time} and {value}.
+// Sentence is a message for an operator. Its text can contain the placeholders {time} and {value}.
 type Sentence struct {
 	Text  string        `json:"text"`
 	Time  onced.Instant `json:"time,omitzero"`

@@ -36,7 +36,7 @@ func (k *Calls) KeyHistory(ctx context.Context, id onced.ID) (admin.KeyHistory, 
 	return history, nil
 }
 
-// factsView has the methods that fsm.FactsOf uses.
+// factsView adapts the table to fsm.View. It implements only the methods that fsm.FactsOf calls.
 type factsView struct {
 	fsm.View
 	table *store.Table

@@ -138,7 +138,8 @@ func (d *dueLookups) scan(table *store.Table) error {
 			d.rows[name] = append(d.rows[name], row)
 		}
 	}
-	err := table.ListAll(store.ListQuery{Open: true, Match: func(r *fsm.Row) bool { return r.Extra != nil }}, func(row store.ListRow) error {
+	hasExtra := func(r *fsm.Row) bool { return r.Extra != nil }
+	err := table.ListAll(store.ListQuery{Open: true, Match: hasExtra}, func(row store.ListRow) error {
 		e := row.Row.Extra
 		if l := e.OrderLookup; l != nil && meta.OrderLookupDue(row.Row) {
 			add(lookupName{l.Name, "", l.Caller, e.Subject.Pays.Name}, row)

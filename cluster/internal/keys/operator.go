@@ -38,7 +38,8 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 	return k.decide(ctx, r.ID, r.Token, fsm.ResolveCommand(r))
 }
 
-// findToChange returns the record of a key. With a token, it can be absent, because the call may be a repetition.
+// findToChange returns the record of a key. If the caller has sent a token, a missing record is no error,
+// because an earlier copy of the call may have released it.
 func (k *Calls) findToChange(ctx context.Context, id onced.ID, token onced.Token) (onced.Record, error) {
 	found, err := k.Get(ctx, onced.GetRequest{ID: id})
 	if token != 0 && onced.CodeOf(err) == onced.CodeKeyNotFound {

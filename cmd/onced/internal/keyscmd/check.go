@@ -91,7 +91,11 @@ func (c *keysCheck) listPaid(ctx context.Context, k cli.KeyClient, r onced.ListR
 		if err != nil {
 			return nil, err
 		}
-		paid = append(paid, slices.DeleteFunc(page.Records, func(r onced.Record) bool { return r.OrderStatus != onced.OrderPaid })...)
+		for _, record := range page.Records {
+			if record.OrderStatus == onced.OrderPaid {
+				paid = append(paid, record)
+			}
+		}
 		if r.Cursor = page.NextCursor; r.Cursor == "" {
 			return paid, nil
 		}
