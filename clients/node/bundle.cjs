@@ -15,7 +15,13 @@ const requires = /^const (\w+|\{[^}]*\}) = require\('([^']+)'\)\n/gm
 const exported = /^module\.exports = \{[^}]*\}\n/m
 const declarations = /^(?:async function|function|class|const|let) (\w+)/gm
 
-const loader = `// A bundle in the format of ES modules has no require.
+const loader = `// Edge runtimes have no process that lives on between requests, so they could neither renew a lease nor store a late result.
+if (!globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers') {
+  throw new Error('onced: this runtime cannot run the client, which needs Node.js 26, Bun, or Deno; use one of them, ' +
+    "or put onced's gateway in front of the service")
+}
+
+// A bundle in the format of ES modules has no require.
 const loadBuiltin = process.getBuiltinModule`
 
 /** @type {(code: string) => string} */

@@ -9,6 +9,8 @@
 //   app.post('/charge', once, handler)                             // Express 4 and 5, Nest
 //   fastify.post('/charge', { preHandler: once }, handler)         // Fastify
 //   router.post('/charge', once, handler)                          // Koa
+//   app.post('/charge', once, handler)                             // Hono
+//   export const POST = once.wrap(handler)                         // from Request to Response, as in Next.js
 //   http.createServer((req, res) => once(req, res, () => handler(req, res)))
 //
 // A protected request takes five steps:
@@ -24,6 +26,12 @@
 // operations that are not HTTP requests.
 'use strict'
 
+// Edge runtimes have no process that lives on between requests, so they could neither renew a lease nor store a late result.
+if (!globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers') {
+  throw new Error('onced: this runtime cannot run the client, which needs Node.js 26, Bun, or Deno; use one of them, ' +
+    "or put onced's gateway in front of the service")
+}
+
 // A bundle in the format of ES modules has no require.
 const loadBuiltin = process.getBuiltinModule
 
@@ -36,10 +44,12 @@ const { errorMonitor, setMaxListeners } = loadBuiltin('node:events')
 const { readFileSync } = loadBuiltin('node:fs')
 const { readFile } = loadBuiltin('node:fs/promises')
 const http = loadBuiltin('node:http')
+const { OutgoingMessage } = loadBuiltin('node:http')
 const https = loadBuiltin('node:https')
 const { Module, createRequire } = loadBuiltin('node:module')
 const net = loadBuiltin('node:net')
 const { resolve: resolvePath } = loadBuiltin('node:path')
+const { PassThrough, Readable, finished } = loadBuiltin('node:stream')
 const { scheduler, setImmediate: nextTurn } = loadBuiltin('node:timers/promises')
 const { promisify, types: is } = loadBuiltin('node:util')
 const { Worker } = loadBuiltin('node:worker_threads')
@@ -927,7 +937,7 @@ function startPoller(poller, polling) {
   // Each function would get the keys of the other one. The rivals share one function, so they are replaced together.
   if (rivals.length > 0 && !rivals.some(other => isRerun(other.origin, origin))) {
     throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
-      'give each function its own name, or close the first one')
+      'give each function its own name, close the first one, or keep it in globalThis if Next.js copies its module')
   }
   const replaced = rivals.length > 0 || origin.isNext ? rivals : namesakes.filter(other => isRerun(other.origin, origin))
   const controller = new AbortController()
@@ -1628,19 +1638,39 @@ const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
 /** @type {(line: [string, string]) => boolean} */
 const isCookie = ([name]) => name === 'set-cookie'
 
+/** @type {(body: AsyncIterable<Uint8Array> | null | undefined, max: number) => Promise<Buffer | undefined>} */
+async function readUpTo(body, max) {
+  const chunks = []
+  let size = 0
+  for await (const chunk of body ?? []) {
+    size += chunk.length
+    if (size > max) return undefined
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+/**
+ * Returns the headers with which a Response can be passed on. fetch has decoded its body, and if another service says that
+ * nothing has happened, that says nothing about its caller.
+ * @type {(response: Response) => Headers}
+ */
+function headersOf({ headers, url }) {
+  if (!url) return headers
+  headers = new Headers(headers)
+  headers.delete('content-encoding')
+  headers.delete('content-length')
+  if (headers.get('onced-outcome') === 'not-executed') headers.delete('onced-outcome')
+  return headers
+}
+
 /** @type {(response: Response) => Promise<void>} reads the body for responseType */
 async function keepBody(response) {
   if (keptBodies.has(response)) return
   const read = async () => {
     if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
-    const chunks = []
-    let size = 0
-    for await (const chunk of response.body ?? []) {
-      size += chunk.length
-      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
-      chunks.push(chunk)
-    }
-    return { body_base64: Buffer.concat(chunks).toString('base64') }
+    const bytes = await readUpTo(response.body, maxKeptBody)
+    return bytes ? { body_base64: bytes.toString('base64') } : { body_omitted: `it exceeds ${maxKeptBody} bytes` }
   }
   keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
 }
@@ -1651,9 +1681,8 @@ const responseType = {
 
   /** @type {(response: Response) => ResponseJSON} */
   toJSON(response) {
-    const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
-    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', 'x-middleware-set-cookie']
+    const headers = [...headersOf(response)].filter(([name]) => !stale.includes(name))
     return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
   },
 
@@ -2115,12 +2144,15 @@ const unread = new WeakMap()
 /** @type {(req: http.IncomingMessage) => boolean} */
 const isUnread = req => unread.get(req)?.length === req.readableLength && unread.has(req) && !req.readableEnded
 
+/** @type {() => OncedError} */
+const incompleteBody = () => new OncedError('invalid_request', 'the request body is incomplete', { retry: 'same_key' })
+
 /** Returns the body, which remains available to later parsers, or undefined if a parser has consumed it. */
 async function readBody(req, { maxRequest: max, mode }) {
   let bytes
   if (isUnread(req)) bytes = unread.get(req) // The middleware is used twice.
   else if (req.readableDidRead || req.readableEnded) return undefined
-  else if (!(req.headers['content-length'] > max)) bytes = await readAhead(req, max, mode === 'observe')
+  else if (!(req.headers['content-length'] > max)) bytes = await (req.readAhead?.(max) ?? readAhead(req, max, mode === 'observe'))
   if (bytes?.length <= max) {
     unread.set(req, bytes)
     return bytes
@@ -2152,9 +2184,7 @@ function readAhead(req, max, keepsAll) {
       if (!chunk || size > max) finish()
       return chunk ? true : req.push(null)
     }
-    req.once('close', () => {
-      reject(new OncedError('invalid_request', 'the request body is incomplete', { retry: 'same_key' }))
-    })
+    req.once('close', () => reject(incompleteBody()))
     req.read(0)
   })
 }
@@ -2317,7 +2347,8 @@ async function decodeFor(req, lines, body) {
 /** Returns the headers that a replay includes. */
 function replayable(headers, { keepHeaders }) {
   const keep = keepHeaders.map(name => name.toLowerCase())
-  return omit(endToEnd(headers), ['set-cookie', 'www-authenticate', 'date'].filter(name => !keep.includes(name)))
+  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date'] // Next.js repeats its cookies.
+  return omit(endToEnd(headers), personal.filter(name => !keep.includes(name)))
 }
 
 /** Returns the headers that are meant for the client, not for one connection or for onced. */
@@ -2479,9 +2510,8 @@ function failedResponse(error, frame) {
   const { response, response: { status, statusText } } = failure
   noteStatus(status)
   if (response.headers.get('onced-outcome') !== 'not-executed') return response
-  const headers = new Headers(response.headers)
-  const decoded = response.url ? ['content-encoding', 'content-length'] : [] // by fetch
-  for (const name of ['onced-outcome', ...decoded]) headers.delete(name)
+  const headers = new Headers(headersOf(response))
+  headers.delete('onced-outcome')
   return new Response(response.bodyUsed ? null : response.body, { status, statusText, headers })
 }
 
@@ -2493,6 +2523,8 @@ function failedResponse(error, frame) {
 // types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
 // the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
 // is "none" if the result could not be encoded.
+//
+// With the header Onced-Thrown, the function has thrown a redirect. The result is its Response, or its digest in Next.js.
 
 const typesPrefix = 'js1:'
 const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
@@ -2568,17 +2600,27 @@ function responseOf(result) {
   }
 }
 
+/** @type {(response: { headers?: string[][] }, wanted: string) => string | undefined} */
+const storedHeader = ({ headers }, wanted) => headers?.find(([name]) => name.toLowerCase() === wanted)?.[1]
+
 /** @type {(response: { headers?: string[][] }) => boolean} */
-const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
+const isErased = response => storedHeader(response, 'onced-erased') !== undefined
 
 /**
- * Returns the result that a response stores.
+ * Returns the result that a response stores, or throws its redirect.
  * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
  * @param {any} [encoded] the result of responseOf, for the first call
  * @returns {unknown}
  */
 function resultOf(response, encoded) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  const result = decodeResult(response, encoded)
+  if (!storedHeader(response, 'onced-thrown')) return result
+  throw typeof result === 'string' ? Object.assign(new Error('NEXT_REDIRECT'), { digest: result }) : result
+}
+
+/** @type {typeof resultOf} */
+function decodeResult(response, encoded) {
+  const types = storedHeader(response, 'onced-types')
   if (response.body_omitted) {
     const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
@@ -2702,6 +2744,13 @@ const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []
 /** @type {(call: any) => import('node:net').Server | undefined} */
 const serverOf = call => call.server ?? call.req.socket?.server
 
+/** @type {(call: any, operation: Operation) => void} A standard Request names no server, so all of them wait. */
+function delayShutdown(call, operation) {
+  if (!call.isStandard) return delayClose(serverOf(call), operation)
+  joinShutdown()
+  trackCall({ owners: new WeakSet(), timeout: operation.settings.timeout, warn() {} }, operation.stopped)
+}
+
 /**
  * Reports whether the client has disconnected.
  * @param {http.IncomingMessage} req
@@ -2769,7 +2818,8 @@ class UnmatchedCheck {
   }
 
   /** @param {any} call the result of adapt */
-  note({ req, server: injectedInto }) {
+  note({ req, server: injectedInto, isStandard }) {
+    if (isStandard) return noteCall() // Its request of node:http is not known.
     protection.requests.add(req)
     const server = req.socket?.server ?? injectedInto
     if (!server?.once) return
@@ -3092,7 +3142,8 @@ class Operation {
         throw new OncedError('unavailable', 'the reservation ended before it arrived; send the request again with the same key', { retry_after: 1 })
       }
       if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
-      const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
+      if (code !== 'idempotency_conflict' || !id.tag || !record) throw error
+      const isRetry = record.owner?.endsWith(id.tag) || record.fingerprint === id.parsedFingerprint?.()
       // If the fingerprints are equal, the values of a guard differ.
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
@@ -3211,6 +3262,33 @@ function limitTime(operation, timeout) {
   return end
 }
 
+// ---- redirects.cjs --------------------------------------------------------------------------------------------------
+//
+// Responses that a framework lets its handlers throw.
+
+/** The digest of the errors of Next.js, for redirect and for functions such as notFound. */
+const nextDigest = /^NEXT_(?:REDIRECT;\w+;(?<location>.*)|HTTP_ERROR_FALLBACK);(?<status>\d+);?$/s
+
+/** @type {(thrown: any) => Response | undefined} SvelteKit throws a redirect as a status and a location. */
+function thrownResponse(thrown) {
+  if (isResponse(thrown)) return thrown
+  const { status, location } = thrown?.location ? thrown : nextDigest.exec(thrown?.digest)?.groups ?? {}
+  if (!(status >= 300 && status < 500)) return undefined
+  return new Response(null, { status, headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) } })
+}
+
+/** @type {(response?: Response) => boolean} That of another service says nothing about the caller's work. */
+const isOwnRedirect = response => response?.status.toString()[0] === '3' && !response.url
+
+/** ThrownRedirect is the result of a function that has thrown a redirect. Each call of once throws it again. */
+class ThrownRedirect {
+  /** @param {any} thrown is thrown unless it is a redirect that can be rebuilt from a Response or a digest */
+  constructor(thrown) {
+    if (!isOwnRedirect(thrownResponse(thrown)) || thrown.location) throw thrown
+    this.value = thrown.digest ?? thrown
+  }
+}
+
 // ---- perform.cjs ----------------------------------------------------------------------------------------------------
 //
 // Runs a function under a reservation, for Client.once and for steps.
@@ -3240,6 +3318,11 @@ const asStored = (value, response) => response.body_omitted ? value : resultOf(/
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
+  if (value instanceof ThrownRedirect) { // The function declined does not expect it.
+    const response = await encodeResult(value.value, /** @type {any} */ ({ client, settings: {} }))
+    response.headers['onced-thrown'] = 'redirect'
+    return response
+  }
   if (isResponse(value)) await keepBody(value)
   const response = responseOf(value)
   if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
@@ -4602,7 +4685,8 @@ async function performOnce(client, key, fn, given = {}) {
   const canChange = operation.canRecover || settings.onLapse === 'retry'
   const { frame } = operation
   /** @type {typeof fn} */
-  const run = async reservation => checkResponse(await frame.run(() => fn(reservation), canChange), frame)
+  const run = reservation => frame.run(() => fn(reservation), canChange)
+    .then(value => checkResponse(value, frame), thrown => new ThrownRedirect(thrown))
   return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 
@@ -6066,7 +6150,7 @@ function watchFastify({ request, reply }, watch) {
 const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
-  Hono: 'call client.once in the handler instead',
+  Hono: 'add the middleware to the routes of the application',
   Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12',
 }
@@ -6114,6 +6198,7 @@ class Watch {
   /** @returns {Promise<unknown>} the result of the middleware's next function */
   async run() {
     const { call } = this
+    if (call.isStandard) return call.next(this) // It passes each error to fail.
     watches.set(call.req, this)
     // After an error of the source, Nest ends the response as if it were complete.
     call.res.on('pipe', source => source.once?.(errorMonitor, error => this.#held.isEventStream && this.fail(error)))
@@ -6276,14 +6361,14 @@ function unwatchedFramework(call, status, callers) {
 
 /**
  * Reports whether an error was made to become a response: by http-errors, which Express, Koa, and @fastify/sensible
- * use, by Fastify, or by Nest. The status of any other error describes another service's response.
+ * use, by Fastify, by Nest, or by Hono. The status of any other error describes another service's response.
  * @param {any} error
  * @returns {boolean}
  */
 function isHTTPError(error) {
   return typeof error?.expose === 'boolean' && typeof error.status === 'number' ||
     error?.name === 'FastifyError' || /^FST_/.test(error?.code) ||
-    typeof error?.getStatus === 'function' && typeof error.getResponse === 'function'
+    typeof error?.getResponse === 'function' && ('getStatus' in error || 'res' in error)
 }
 
 /**
@@ -6470,7 +6555,7 @@ class HeldResponse {
   /** Waits until the response is sent or the client is gone. */
   sent() {
     const { req: { socket }, res } = this.#call
-    if (res.writableFinished || socket.destroyed) return
+    if (res.writableFinished || res.destroyed || socket.destroyed) return
     return new Promise(resolve => {
       const done = () => {
         socket.off('close', done)
@@ -6684,6 +6769,262 @@ function hideDisconnect(req, res, isHidden) {
   }
 }
 
+// ---- incoming.cjs ---------------------------------------------------------------------------------------------------
+//
+// Presents a standard Request to the middleware as a request of node:http.
+
+/** The property of a Request with its stand-in, by whose identity nested middlewares recognize it. */
+const standIn = Symbol()
+
+/** @type {(request: Request, members: object) => unknown} It keeps the object, because frameworks add their own members. */
+const override = (request, members) => Object.defineProperties(request, Object.getOwnPropertyDescriptors(members))
+
+/**
+ * @param {any} request
+ * @param {{ arrayBuffer(): Promise<ArrayBuffer> }} reader of the body, which a framework can have cached
+ * @returns {any}
+ */
+function incomingOf(request, reader = request) {
+  const { method, url, signal } = request
+  const headers = Object.fromEntries(request.headers)
+  delete headers['accept-encoding'] // A replay must be decompressed, because Next.js removes its Content-Encoding.
+  return request[standIn] ??= {
+    method, url, signal, headers,
+    rawHeaders: Object.entries(headers).flat(),
+    socket: { readableEnded: true, once() {}, off() {} }, // Only the client closes it.
+    /** @type {(this: any, max: number) => Promise<Buffer | undefined>} */
+    async readAhead(max) {
+      const isBounded = headers['content-length'] || request.bodyUsed
+      const bytes = await (isBounded ? reader.arrayBuffer().then(Buffer.from) : readCopy(request.clone().body, max)).finally(() => {
+        if (signal.aborted) throw incompleteBody() // After a disconnect, Next.js passes an empty body.
+      })
+      if (bytes) keepReadable(request, bytes)
+      this.readableLength = bytes?.length
+      return bytes
+    },
+  }
+}
+
+/** @type {(copy: ReadableStream | null, max: number) => Promise<Buffer | undefined>} The original stays intact. */
+async function readCopy(copy, max) {
+  const bytes = await readUpTo(copy?.values({ preventCancel: true }), max)
+  copy?.cancel().catch(() => {}) // This settles only when the original ends.
+  return bytes
+}
+
+/** @type {ThisType<Request>} All requests share this getter, because a new one for each would burden the garbage collector. */
+const newStream = {
+  get body() {
+    return this.clone().body
+  },
+}
+
+/** @type {(request: Request, body: any) => void} lets the functions of the options and the handler each read the body */
+function keepReadable(request, body) {
+  const clone = () => new Request(request.url, { body, method: request.method, headers: request.headers })
+  const text = async () => new TextDecoder().decode(body)
+  override(request, newStream)
+  override(request, {
+    clone, text,
+    bodyUsed: false,
+    json: () => text().then(JSON.parse),
+    arrayBuffer: () => clone().arrayBuffer(),
+    blob: () => clone().blob(),
+    bytes: () => clone().bytes(),
+    formData: () => clone().formData(),
+  })
+}
+
+/** @type {(request: Request, reservation: any) => void} The reservation's signal does not abort after a disconnect. */
+function showReservation(request, { key, signal }) {
+  override(request, { signal })
+  if (request.headers.get('idempotency-key') === key) return
+  override(request, { headers: new Headers(request.headers) }) // The original can be immutable.
+  request.headers.set('idempotency-key', key)
+}
+
+// ---- outgoing.cjs ---------------------------------------------------------------------------------------------------
+//
+// Turns what the middleware writes to a response of node:http into a standard Response.
+
+const sendTime = 500 // for the framework to send the last response before a signal ends the process
+
+class Outgoing extends OutgoingMessage {
+  /** @type {PromiseWithResolvers<Response>} */
+  result = Promise.withResolvers()
+  /** @type {PassThrough | undefined} the body, if it is sent before its end */
+  #stream
+
+  /** @param {AbortSignal} signal aborts when the client disconnects */
+  constructor(signal) {
+    super()
+    this.signal = signal
+  }
+
+  /** @param {number} status */
+  writeHead(status) {
+    this.status = status
+  }
+
+  flushHeaders() {
+    this.#stream = new PassThrough({ signal: this.signal }).on('drain', () => this.emit('drain'))
+    finished(this.#stream, () => this.#close())
+    this.#respond(Readable.toWeb(this.#stream))
+  }
+
+  /** @type {(chunk: Uint8Array) => any} */
+  write(chunk) {
+    return this.#stream?.write(chunk)
+  }
+
+  /** @type {(body?: any) => any} */
+  end(body) {
+    if (this.#stream) this.#stream.end(body)
+    else this.#respond(body?.length ? body : null)
+    setTimeout(() => this.emit('finish'), shutdown.isStopping() ? sendTime : 0)
+  }
+
+  /** @type {(error?: Error) => any} */
+  destroy(error) {
+    this.result.reject(error)
+    this.#stream?.destroy(error)
+    this.#close()
+  }
+
+  #close() {
+    this.destroyed = true
+    this.emit('close')
+    this.emit('drain')
+  }
+
+  /** @param {any} body */
+  #respond(body) {
+    /** @type {any[]} */
+    const headers = Object.entries(this.getHeaders()).flatMap(([name, values]) => [values].flat().map(value => [name, value]))
+    this.result.resolve(new Response(body, { status: this.status, headers }))
+  }
+}
+
+// ---- wrapper.cjs ----------------------------------------------------------------------------------------------------
+//
+// Protects handlers that take a standard Request and return a Response.
+//
+// The middleware gets stand-ins for the objects of node:http, and the handler's Response is written to one of them.
+// So every rule about keys, outcomes, and streams is that of the other frameworks.
+
+/** @import { Watch } from './watch.cjs' */
+
+/** @typedef {(call: any) => Promise<unknown>} Serve is the middleware, for a call as adapt returns it. */
+/** @typedef {(watch?: Watch) => Response | Promise<Response>} Handler It gets no watch if the request only passes. */
+
+/** @type {(cause: unknown) => Error} A framework could turn the cause itself into a status that looks like a result. */
+const failure = cause => new Error(`onced: the outcome is unknown after ${cause}`, { cause })
+
+/** @type {(handler: Function, serve: Serve) => (...args: any[]) => Promise<Response>} */
+const wrap = (handler, serve) => async (...args) => {
+  const [request, context] = args
+  return exchange(request, { request, context, params: await context?.params }, serve, watch => {
+    // This is the method of an application, which has already turned the errors of its handlers into responses.
+    if (handler.name === 'fetch') watch?.miss('Hono')
+    return handler(...args)
+  })
+}
+
+/**
+ * Returns the response to a request.
+ * @param {Request} request
+ * @param {any} call the parts that depend on the framework
+ * @param {Serve} serve
+ * @param {Handler} handler
+ * @returns {Promise<Response>}
+ */
+async function exchange(request, call, serve, handler) {
+  const req = incomingOf(request, call.reader)
+  const res = new Outgoing(req.signal)
+  const { promise, resolve, reject } = res.result
+  /** @param {Watch} [watch] */
+  const next = async watch => {
+    if (watch?.frame) showReservation(request, call.request.onced)
+    return watch ? relay(watch, handler) : resolve(handler())
+  }
+  if (call.earlier) res.setHeaders(call.earlier)
+  serve(Object.assign(call, { isStandard: true, req, res, next, parsed: {}, headers: res.getHeaders() })).catch(reject)
+  const response = await promise
+  if (call.failure && response.status === 500) throw call.failure // so that the framework reports it
+  return response
+}
+
+/** @type {(watch: any, handler: Handler) => Promise<void>} runs a handler, and writes its response */
+async function relay(watch, handler) {
+  const { call, call: { res } } = watch
+  /** @type {any} */
+  let response, isResult
+  try {
+    response = await handler(watch)
+    if (response.url) watch.fail(response) // The status of another service can follow an effect.
+    isResult = response.cookies && isOwnRedirect(response) // The default of NextResponse.redirect would release the key.
+  } catch (error) {
+    if (!watch.frame) res.result.reject(error) // An observed request ends as without the middleware.
+    response = thrownResponse(error)
+    isResult = isOwnRedirect(response)
+    if (!isResult) watch.fail(error)
+    if (!response) call.failure = failure(error)
+    response ??= new Response(null, { status: 500 })
+  }
+  try {
+    if (isResult) res.setHeader('onced-outcome', 'executed')
+    res.setHeaders(headersOf(response))
+    res.writeHead(response.status)
+    if (response.body) res.flushHeaders()
+    for await (const chunk of response.body ?? []) {
+      if (res.destroyed) break
+      if (!res.write(chunk)) await new Promise(resolve => res.once('drain', resolve))
+    }
+    res.end()
+  } catch (error) {
+    res.destroy(failure(error))
+  }
+}
+
+// ---- hono.cjs -------------------------------------------------------------------------------------------------------
+//
+// The middleware in Hono.
+
+/** @type {PropertyDescriptor & ThisType<any>} notes each function that Hono enters, and each one to which it returns */
+const routeIndex = {
+  get() {
+    return this.oncedVisits.at(-1)
+  },
+  set(index) {
+    this.oncedVisits.push(index)
+  },
+}
+
+/** @type {(c: any, next: () => Promise<void>, serve: import('./wrapper.cjs').Serve) => Promise<void>} */
+async function serveHono(c, next, serve) {
+  const { req } = c
+  if (isSafe(req)) return next()
+  // These are the matchedRoutes of hono/route, which the client cannot import. Each function has its own entry.
+  const [matchResult] = Object.getOwnPropertySymbols(Object.getPrototypeOf(req))
+  /** @type {(index: number) => { method?: string, path?: string }} */
+  const routeAt = index => req[matchResult]?.[0][index]?.[0][1] ?? {}
+  const call = { framework: 'hono', request: c, reader: req, params: req.param(), route: routeAt(req.routeIndex).path, earlier: c.body().headers }
+  const response = await exchange(req.raw, call, serve, async watch => {
+    req.oncedVisits ??= [req.routeIndex]
+    Object.defineProperty(req, 'routeIndex', routeIndex)
+    c.set('onced', c.onced)
+    await next()
+    if (!c.finalized) throw new Error('no response')
+    // The deepest function is a check if its route has a further one.
+    const deepest = Math.max(...req.oncedVisits)
+    const [last, further] = [deepest, deepest + 1].map(routeAt)
+    if (c.error) watch?.fail(c.error, () => Boolean(last.path) && last.path === further.path && last.method === further.method)
+    return c.res
+  })
+  c.res = undefined // Otherwise, Hono would add the headers of the handler's response.
+  c.res = response
+}
+
 // ---- keys.cjs -------------------------------------------------------------------------------------------------------
 //
 // Keys from a function.
@@ -6700,7 +7041,7 @@ const functionScope = 'key:function'
  */
 async function keyFromFunction(call, bytes, settings) {
   const malformed = () => new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
-  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request) })
+  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request, call.context) })
   if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
   if (!needsKey(call, settings)) return undefined
   const detail = 'the request lacks the ID that this service uses as its idempotency key'
@@ -6715,7 +7056,7 @@ async function keyFromFunction(call, bytes, settings) {
  * @param {{ option: string, read(): unknown, malformed(): Error }} reader
  * @returns {Promise<unknown>}
  */
-async function withBody({ req, parsed }, bytes, settings, { option, read, malformed }) {
+async function withBody({ req, parsed, isStandard }, bytes, settings, { option, read, malformed }) {
   const original = Object.getOwnPropertyDescriptor(parsed, 'body')
   let result, body
   const get = () => {
@@ -6729,6 +7070,7 @@ async function withBody({ req, parsed }, bytes, settings, { option, read, malfor
   try {
     result = await read()
   } catch (error) {
+    if (isStandard) get() // The function has parsed the body itself, so its error may be that of a malformed one.
     throw error instanceof OncedError ? error : new Error(`the function ${option} failed`, { cause: error })
   } finally { // Later parsers skip a request that has a body.
     if (bytes) delete parsed.body
@@ -6862,7 +7204,8 @@ const segmentsOf = path => path.split('/').filter(Boolean)
  */
 function templateOf(call) {
   if (typeof call.route !== 'string') return undefined
-  const prefix = call.framework === 'fastify' ? '' : call.framework === 'koa' ? koaPrefix(call) : expressPrefix(call)
+  const isWhole = ['fastify', 'hono'].includes(call.framework)
+  const prefix = isWhole ? '' : call.framework === 'koa' ? koaPrefix(call) : expressPrefix(call)
   if (prefix === undefined || (prefix + call.route).includes('*')) return undefined
   return '/' + segmentsOf(`${prefix}/${call.route}`).join('/')
 }
@@ -7130,7 +7473,7 @@ function matchPath(template, path) {
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, relativePath, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, relativePath, params = call.params ?? call.request.params ?? {} } = /** @type {Match} */ (call.match)
   checkRelative(call)
   const route = () => {
     if (relativePath) return undefined // A router with another prefix can have the same template.
@@ -7163,7 +7506,7 @@ async function subjectOfCall(call, bytes, settings) {
  * @returns {Promise<{ payment?: Payment, noOrder?: unknown }>}
  */
 async function paymentOfCall(call, bytes, settings, account) {
-  const { rule, params = call.request.params ?? {} } = call.match
+  const { rule, params = call.params ?? call.request.params ?? {} } = call.match
   const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the order cannot be read; nothing was started')
   const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
   if (!call.route && [order].flat().includes(undefined)) {
@@ -7200,8 +7543,9 @@ async function identify(call, settings) {
   if (call.match?.isJoined) {
     throw new OncedError('invalid_request', 'the path is ambiguous, because it joins a protected call with others; send that call alone')
   }
+  if (call.isStandard) await readBody(req, settings) // so that the function account can read it, too
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
-  const findAccount = () => settings.account && settings.account(call.request)
+  const findAccount = () => settings.account && settings.account(call.request, call.context)
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
@@ -7230,8 +7574,23 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
+    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings),
     route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
+  }
+}
+
+/**
+ * Returns the fingerprint that a request has in Express after a parser, which turns 10.0 into 10, and a form into an object.
+ * A service can have such records from before its move. A parser loses files and the last digits of long numbers.
+ * @type {(req: http.IncomingMessage, bytes: Buffer, settings: { maxRequest: number }) => string | undefined}
+ */
+function parsedFingerprint(req, bytes, { maxRequest }) {
+  if (boundaryOf(req) || /[\d.]{16}/.test(bytes)) return undefined
+  try {
+    return fingerprintOf(req, req.url, parseBody(req, bytes, maxRequest))
+  } catch {
+    return undefined // A parser would have refused it.
   }
 }
 
@@ -7500,7 +7859,7 @@ class Observer {
     }
     const observation = new Observation(this, new Operation(client, settings, id), route)
     observations.set(call.req, observation)
-    delayClose(serverOf(call), observation.operation)
+    delayShutdown(call, observation.operation)
     return observation.run(call, pays)
   }
 }
@@ -8160,6 +8519,7 @@ function onced(options) {
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
+    wrap: handler => wrap(handler, serve),
     close() {
       unmatched.close()
       return close()
@@ -8167,18 +8527,28 @@ function onced(options) {
   })
 
   function oncedMiddleware(request, response, next) {
-    const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
+    if (typeof (next ?? response) !== 'function') {
+      throw new TypeError('onced: this is a middleware; for a handler that takes a Request, use its method wrap')
+    }
+    if (request.newResponse) return serveHono(request, response, serve)
+    const call = adapt(request, response, next)
+    const done = serve(call)
+    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+  }
+
+  function serve(call) {
+    Object.assign(call, { middleware: oncedMiddleware, creator, warnings: settings.warnings })
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
-    if (call.framework === 'koa') correctKoaLayers(request.router)
+    if (call.framework === 'koa') correctKoaLayers(call.request.router)
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
-    if (applies) [call.req, call.res].forEach(expectNewProperties)
-    const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
-    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+    if (!applies) return isInner ? passInner(call, settings) : pass(call)
+    if (!call.isStandard) [call.req, call.res].forEach(expectNewProperties)
+    return handle(call)
   }
 }
 
@@ -8230,7 +8600,7 @@ async function protect(call, client, settings) {
     if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
     const wait = isNavigation(call.req) ? settings.navigationWait : settings.wait
     if (id.noOrder) return answer(call, await replay(await findWithoutOrder(operation, wait), call.req, settings))
-    delayClose(serverOf(call), operation)
+    delayShutdown(call, operation)
     const stored = await operation.reserve(wait)
     if (stored) return answer(call, await replay(stored, call.req, settings))
   } catch (error) {
@@ -8320,4 +8690,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.03ea7d79fa90e7a1')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.1d8e9e26df64cb2b')] ??= module.exports

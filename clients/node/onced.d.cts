@@ -249,7 +249,10 @@ export interface ClientOptions {
   onUnknown?: (event: UnknownEvent) => unknown
 }
 
-/** `Request` is the request of Express or Fastify, or the context of Koa. */
+/**
+ * `Request` is the request of Express or Fastify, the context of Koa or Hono, or the first argument of a wrapped handler.
+ * `account` and `key` also get the second argument of a wrapped handler.
+ */
 export interface MiddlewareOptions<Request = any>
   extends OperationOptions, RecoveryOptions<FoundResponse>, RouteOptions<Request>, Omit<ClientOptions, 'timeout'> {
   /**
@@ -271,14 +274,15 @@ export interface MiddlewareOptions<Request = any>
    * the role `gateway`. If the function returns nothing, the request gets a 401. With `"shared"`, a client that knows the
    * key of another one, and sends the same request, gets its response.
    */
-  account: 'shared' | ((request: Request) => Account | null | undefined | Promise<Account | null | undefined>)
+  account: 'shared' | ((request: Request, context: any) => Account | null | undefined | Promise<Account | null | undefined>)
   /**
    * Returns the ID of a request's operation, such as a form field or the ID of a webhook's event. It replaces the header
    * `Idempotency-Key`. If no body parser has run, the request's `body` is its JSON, the text fields of its form, or a
-   * `Buffer` while this function runs. Nothing or `""` means that the request has no key. Any value other than a string
+   * `Buffer` while this function runs. In Hono and with `wrap`, read it as a handler does, as in `await request.json()`.
+   * Nothing or `""` means that the request has no key. Any value other than a string
    * or an exact integer is refused. These keys have their own scope, which ends with `key:function`.
    */
-  key?: (request: Request) => KeyID | null | undefined | Promise<KeyID | null | undefined>
+  key?: (request: Request, context: any) => KeyID | null | undefined | Promise<KeyID | null | undefined>
   /**
    * With `"observe"`, every request passes as it would without the middleware, even if the cluster is down. The first
    * one with each key is recorded, and the cluster counts the duplicates. `"emergency"` is the same, except that a request
@@ -305,7 +309,7 @@ export interface MiddlewareOptions<Request = any>
   omitResponse?: boolean
 }
 
-/** A middleware for Express, Nest, Koa, and plain `http`, and a hook for Fastify. */
+/** A middleware for Express, Nest, Koa, Hono, and plain `http`, and a hook for Fastify. */
 export type Middleware = (request: any, response: any, next?: any) => any
 
 /**
@@ -316,11 +320,18 @@ export type Middleware = (request: any, response: any, next?: any) => any
  * 404, unless it is from a call that may have had an effect. Otherwise, the outcome is unknown.
  */
 export function onced<Request = any>(options: MiddlewareOptions<Request>): Middleware & {
+  /**
+   * Protects a handler from `Request` to `Response`, as in Next.js. Its further arguments pass through. A thrown redirect
+   * is a result. An error makes the outcome unknown, and is thrown as the `cause` of another one.
+   */
+  wrap<In extends globalThis.Request = globalThis.Request, Rest extends unknown[] = []>(
+    handler: (request: In, ...rest: Rest) => Response | Promise<Response>,
+  ): (request: In, ...rest: Rest) => Promise<Response>
   /** Stops the background lookups, and closes the client unless it is the option `client`. */
   close(): Promise<void>
 }
 
-/** The reservation of a running operation. The middleware sets `request.onced`, or `ctx.onced` with Koa. */
+/** The reservation of a running operation. It is `request.onced`, `ctx.onced` in Koa, and `c.get('onced')` in Hono. */
 export interface Reservation {
   key: string
   /** A fencing token: larger for every later reservation. Other services can use it to refuse older attempts. */
@@ -440,6 +451,8 @@ export class Client {
    * read before, or if the `Response` is inside another value, reading the body fails with `response_not_kept`.
    * Only the first call gets its `Set-Cookie`. A failure such as a 5xx or a 429 is returned but not stored, and the outcome
    * is unknown. With your own header `Onced-Outcome: not-executed`, the key is released instead.
+   *
+   * A redirect of Next.js, or a `Response` that redirects, is a result even if `fn` throws it. Every call then throws it.
    */
   once<Result>(
     key: string,
@@ -551,6 +564,13 @@ export class NotExecuted extends Error {}
 declare module 'http' {
   interface IncomingMessage {
     /** Set while a protected handler runs. */
+    onced?: OperationReservation
+  }
+}
+
+declare global {
+  interface Request {
+    /** Set while a handler runs that `wrap` protects. */
     onced?: OperationReservation
   }
 }

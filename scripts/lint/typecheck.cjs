@@ -18,7 +18,7 @@ const options = {
   checkJs: true,
   noEmit: true,
   experimentalDecorators: true,
-  target: ts.ScriptTarget.ES2022,
+  target: ts.ScriptTarget.ESNext,
   module: ts.ModuleKind.NodeNext,
   types: ['node'],
   typeRoots: packages.map((dir) => path.join(dir, 'node_modules/@types')),

@@ -1,7 +1,10 @@
 // A call is a request as the middleware sees it, in any framework.
 'use strict'
 
+const { joinShutdown } = require('./background.cjs')
 const { splitURL } = require('./request.cjs')
+const { trackCall } = require('./running.cjs')
+const { delayClose } = require('./shutdown.cjs')
 
 /** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
 function adapt(request, response, next) {
@@ -36,6 +39,13 @@ const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []
 /** @type {(call: any) => import('node:net').Server | undefined} */
 const serverOf = call => call.server ?? call.req.socket?.server
 
+/** @type {(call: any, operation: Operation) => void} A standard Request names no server, so all of them wait. */
+function delayShutdown(call, operation) {
+  if (!call.isStandard) return delayClose(serverOf(call), operation)
+  joinShutdown()
+  trackCall({ owners: new WeakSet(), timeout: operation.settings.timeout, warn() {} }, operation.stopped)
+}
+
 /**
  * Reports whether the client has disconnected.
  * @param {http.IncomingMessage} req
@@ -55,4 +65,4 @@ const isAccepted = ({ statusCode }) => statusCode < 300 || statusCode === 303
  */
 const needsKey = ({ req, match }, { optional }) => match?.rule.isGuarded || ['POST', 'PATCH'].includes(req.method) && !optional
 
-module.exports = { adapt, hasLeft, isAccepted, isProtected, isSafe, needsKey, protectors, routeName, serverOf }
+module.exports = { adapt, delayShutdown, hasLeft, isAccepted, isProtected, isSafe, needsKey, protectors, routeName, serverOf }

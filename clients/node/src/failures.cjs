@@ -2,7 +2,7 @@
 'use strict'
 
 const { NotExecuted } = require('./errors.cjs')
-const { isResponse } = require('./fetched.cjs')
+const { headersOf, isResponse } = require('./fetched.cjs')
 const { noteStatus } = require('./nesting.cjs')
 const { outcomeOf } = require('./responses.cjs')
 
@@ -53,9 +53,8 @@ function failedResponse(error, frame) {
   const { response, response: { status, statusText } } = failure
   noteStatus(status)
   if (response.headers.get('onced-outcome') !== 'not-executed') return response
-  const headers = new Headers(response.headers)
-  const decoded = response.url ? ['content-encoding', 'content-length'] : [] // by fetch
-  for (const name of ['onced-outcome', ...decoded]) headers.delete(name)
+  const headers = new Headers(headersOf(response))
+  headers.delete('onced-outcome')
   return new Response(response.bodyUsed ? null : response.body, { status, statusText, headers })
 }
 

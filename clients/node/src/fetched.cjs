@@ -22,19 +22,39 @@ const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
 /** @type {(line: [string, string]) => boolean} */
 const isCookie = ([name]) => name === 'set-cookie'
 
+/** @type {(body: AsyncIterable<Uint8Array> | null | undefined, max: number) => Promise<Buffer | undefined>} */
+async function readUpTo(body, max) {
+  const chunks = []
+  let size = 0
+  for await (const chunk of body ?? []) {
+    size += chunk.length
+    if (size > max) return undefined
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+/**
+ * Returns the headers with which a Response can be passed on. fetch has decoded its body, and if another service says that
+ * nothing has happened, that says nothing about its caller.
+ * @type {(response: Response) => Headers}
+ */
+function headersOf({ headers, url }) {
+  if (!url) return headers
+  headers = new Headers(headers)
+  headers.delete('content-encoding')
+  headers.delete('content-length')
+  if (headers.get('onced-outcome') === 'not-executed') headers.delete('onced-outcome')
+  return headers
+}
+
 /** @type {(response: Response) => Promise<void>} reads the body for responseType */
 async function keepBody(response) {
   if (keptBodies.has(response)) return
   const read = async () => {
     if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
-    const chunks = []
-    let size = 0
-    for await (const chunk of response.body ?? []) {
-      size += chunk.length
-      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
-      chunks.push(chunk)
-    }
-    return { body_base64: Buffer.concat(chunks).toString('base64') }
+    const bytes = await readUpTo(response.body, maxKeptBody)
+    return bytes ? { body_base64: bytes.toString('base64') } : { body_omitted: `it exceeds ${maxKeptBody} bytes` }
   }
   keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
 }
@@ -45,9 +65,8 @@ const responseType = {
 
   /** @type {(response: Response) => ResponseJSON} */
   toJSON(response) {
-    const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', isDecoded && 'content-encoding']
-    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'set-cookie', 'x-middleware-set-cookie']
+    const headers = [...headersOf(response)].filter(([name]) => !stale.includes(name))
     return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
   },
 
@@ -62,4 +81,4 @@ const responseType = {
   },
 }
 
-module.exports = { isCookie, isResponse, keepBody, responseType }
+module.exports = { headersOf, isCookie, isResponse, keepBody, readUpTo, responseType }

@@ -143,7 +143,7 @@ class HeldResponse {
   /** Waits until the response is sent or the client is gone. */
   sent() {
     const { req: { socket }, res } = this.#call
-    if (res.writableFinished || socket.destroyed) return
+    if (res.writableFinished || res.destroyed || socket.destroyed) return
     return new Promise(resolve => {
       const done = () => {
         socket.off('close', done)

@@ -5,7 +5,7 @@ const { customerOf } = require('./api.cjs')
 const { isProtected, needsKey } = require('./call.cjs')
 const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
-const { keyFromFunction } = require('./keys.cjs')
+const { keyFromFunction, parseBody } = require('./keys.cjs')
 const { RequestNames } = require('./names.cjs')
 const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
 const { paymentOfCall, subjectOfCall } = require('./rules.cjs')
@@ -22,8 +22,9 @@ async function identify(call, settings) {
   if (call.match?.isJoined) {
     throw new OncedError('invalid_request', 'the path is ambiguous, because it joins a protected call with others; send that call alone')
   }
+  if (call.isStandard) await readBody(req, settings) // so that the function account can read it, too
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
-  const findAccount = () => settings.account && settings.account(call.request)
+  const findAccount = () => settings.account && settings.account(call.request, call.context)
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
@@ -52,8 +53,23 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
+    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings),
     route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
+  }
+}
+
+/**
+ * Returns the fingerprint that a request has in Express after a parser, which turns 10.0 into 10, and a form into an object.
+ * A service can have such records from before its move. A parser loses files and the last digits of long numbers.
+ * @type {(req: http.IncomingMessage, bytes: Buffer, settings: { maxRequest: number }) => string | undefined}
+ */
+function parsedFingerprint(req, bytes, { maxRequest }) {
+  if (boundaryOf(req) || /[\d.]{16}/.test(bytes)) return undefined
+  try {
+    return fingerprintOf(req, req.url, parseBody(req, bytes, maxRequest))
+  } catch {
+    return undefined // A parser would have refused it.
   }
 }
 

@@ -7,6 +7,8 @@
 //   app.post('/charge', once, handler)                             // Express 4 and 5, Nest
 //   fastify.post('/charge', { preHandler: once }, handler)         // Fastify
 //   router.post('/charge', once, handler)                          // Koa
+//   app.post('/charge', once, handler)                             // Hono
+//   export const POST = once.wrap(handler)                         // from Request to Response, as in Next.js
 //   http.createServer((req, res) => once(req, res, () => handler(req, res)))
 //
 // A protected request takes five steps:

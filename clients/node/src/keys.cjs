@@ -22,7 +22,7 @@ const functionScope = 'key:function'
  */
 async function keyFromFunction(call, bytes, settings) {
   const malformed = () => new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
-  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request) })
+  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request, call.context) })
   if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
   if (!needsKey(call, settings)) return undefined
   const detail = 'the request lacks the ID that this service uses as its idempotency key'
@@ -37,7 +37,7 @@ async function keyFromFunction(call, bytes, settings) {
  * @param {{ option: string, read(): unknown, malformed(): Error }} reader
  * @returns {Promise<unknown>}
  */
-async function withBody({ req, parsed }, bytes, settings, { option, read, malformed }) {
+async function withBody({ req, parsed, isStandard }, bytes, settings, { option, read, malformed }) {
   const original = Object.getOwnPropertyDescriptor(parsed, 'body')
   let result, body
   const get = () => {
@@ -51,6 +51,7 @@ async function withBody({ req, parsed }, bytes, settings, { option, read, malfor
   try {
     result = await read()
   } catch (error) {
+    if (isStandard) get() // The function has parsed the body itself, so its error may be that of a malformed one.
     throw error instanceof OncedError ? error : new Error(`the function ${option} failed`, { cause: error })
   } finally { // Later parsers skip a request that has a body.
     if (bytes) delete parsed.body
@@ -125,4 +126,4 @@ function plainKey(id) {
   return isValid(joined) ? joined : 'sha256:' + createHash('sha256').update(joined, 'latin1').digest('base64url')
 }
 
-module.exports = { functionScope, keyFromFunction, withBody }
+module.exports = { functionScope, keyFromFunction, parseBody, withBody }

@@ -1,11 +1,12 @@
 // The middleware.
 'use strict'
 
-const { adapt, hasLeft, isProtected, isSafe, needsKey, protectors, routeName, serverOf } = require('./call.cjs')
+const { adapt, delayShutdown, hasLeft, isProtected, isSafe, needsKey, protectors, routeName } = require('./call.cjs')
 const { callersOf } = require('./callers.cjs')
 const { OncedError, outcomeUnknown } = require('./errors.cjs')
 const { checkGetRoutes } = require('./get-routes.cjs')
 const { HeldResponse } = require('./held.cjs')
+const { serveHono } = require('./hono.cjs')
 const { identify } = require('./identify.cjs')
 const { correctKoaLayers, correctKoaRouters } = require('./koa-prefix.cjs')
 const { callTimeout, within } = require('./limits.cjs')
@@ -18,10 +19,11 @@ const { headerLines, noteArrivals } = require('./request.cjs')
 const { answer, markers, misleads, problem, refusal, replay } = require('./responses.cjs')
 const { matchRule, warnOfLabels } = require('./rules.cjs')
 const { checkNesting, setUp } = require('./setup.cjs')
-const { delayClose, shutdown } = require('./shutdown.cjs')
+const { shutdown } = require('./shutdown.cjs')
 const { expectNewProperties } = require('./speed.cjs')
 const { newOperation } = require('./steps.cjs')
 const { UnmatchedCheck } = require('./unmatched.cjs')
+const { wrap } = require('./wrapper.cjs')
 
 /** Returns a middleware that runs the next handler once for each idempotency key. */
 function onced(options) {
@@ -36,6 +38,7 @@ function onced(options) {
   noteArrivals(Boolean(settings.key))
   const unmatched = new UnmatchedCheck(patterns, settings.warnings)
   return Object.assign(oncedMiddleware, {
+    wrap: handler => wrap(handler, serve),
     close() {
       unmatched.close()
       return close()
@@ -43,18 +46,28 @@ function onced(options) {
   })
 
   function oncedMiddleware(request, response, next) {
-    const call = Object.assign(adapt(request, response, next), { middleware: oncedMiddleware, creator, warnings: settings.warnings })
+    if (typeof (next ?? response) !== 'function') {
+      throw new TypeError('onced: this is a middleware; for a handler that takes a Request, use its method wrap')
+    }
+    if (request.newResponse) return serveHono(request, response, serve)
+    const call = adapt(request, response, next)
+    const done = serve(call)
+    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+  }
+
+  function serve(call) {
+    Object.assign(call, { middleware: oncedMiddleware, creator, warnings: settings.warnings })
     if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules, expectsKey(call, settings))
-    if (call.framework === 'koa') correctKoaLayers(request.router)
+    if (call.framework === 'koa') correctKoaLayers(call.request.router)
     patterns.note(call)
     unmatched.note(call)
     checkGetRoute(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
     const applies = appliesTo(call, settings) && !isInner
-    if (applies) [call.req, call.res].forEach(expectNewProperties)
-    const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
-    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+    if (!applies) return isInner ? passInner(call, settings) : pass(call)
+    if (!call.isStandard) [call.req, call.res].forEach(expectNewProperties)
+    return handle(call)
   }
 }
 
@@ -106,7 +119,7 @@ async function protect(call, client, settings) {
     if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
     const wait = isNavigation(call.req) ? settings.navigationWait : settings.wait
     if (id.noOrder) return answer(call, await replay(await findWithoutOrder(operation, wait), call.req, settings))
-    delayClose(serverOf(call), operation)
+    delayShutdown(call, operation)
     const stored = await operation.reserve(wait)
     if (stored) return answer(call, await replay(stored, call.req, settings))
   } catch (error) {

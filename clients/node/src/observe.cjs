@@ -5,7 +5,7 @@
 // The mode 'emergency' is the same, except that it first refuses a payment whose order may be paid.
 'use strict'
 
-const { hasLeft, isProtected, routeName, serverOf } = require('./call.cjs')
+const { delayShutdown, hasLeft, isProtected, routeName, serverOf } = require('./call.cjs')
 const { OncedError, isGuardRefusal } = require('./errors.cjs')
 const { hasEvents } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
@@ -13,7 +13,7 @@ const { callTimeout, recordTimeout, sleep, within } = require('./limits.cjs')
 const { toStore } = require('./marks.cjs')
 const { Operation } = require('./operation.cjs')
 const { answer, headerEntries, refusal, storedHeaders } = require('./responses.cjs')
-const { delayClose, shutdown } = require('./shutdown.cjs')
+const { shutdown } = require('./shutdown.cjs')
 const { Tally } = require('./tally.cjs')
 const { Watch } = require('./watch.cjs')
 
@@ -80,7 +80,7 @@ class Observer {
     }
     const observation = new Observation(this, new Operation(client, settings, id), route)
     observations.set(call.req, observation)
-    delayClose(serverOf(call), observation.operation)
+    delayShutdown(call, observation.operation)
     return observation.run(call, pays)
   }
 }

@@ -11,6 +11,7 @@ const { noteError } = require('./nesting.cjs')
 const { operationOptions, readOptions } = require('./options.cjs')
 const { Payment, readPays } = require('./payment.cjs')
 const { checkFunction, perform } = require('./perform.cjs')
+const { ThrownRedirect } = require('./redirects.cjs')
 const { newOperation } = require('./steps.cjs')
 const { readSubject } = require('./subject.cjs')
 const { identifyValue } = require('./tags.cjs')
@@ -63,7 +64,8 @@ async function performOnce(client, key, fn, given = {}) {
   const canChange = operation.canRecover || settings.onLapse === 'retry'
   const { frame } = operation
   /** @type {typeof fn} */
-  const run = async reservation => checkResponse(await frame.run(() => fn(reservation), canChange), frame)
+  const run = reservation => frame.run(() => fn(reservation), canChange)
+    .then(value => checkResponse(value, frame), thrown => new ThrownRedirect(thrown))
   return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 

@@ -280,7 +280,8 @@ class Operation {
         throw new OncedError('unavailable', 'the reservation ended before it arrived; send the request again with the same key', { retry_after: 1 })
       }
       if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
-      const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
+      if (code !== 'idempotency_conflict' || !id.tag || !record) throw error
+      const isRetry = record.owner?.endsWith(id.tag) || record.fingerprint === id.parsedFingerprint?.()
       // If the fingerprints are equal, the values of a guard differ.
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.

@@ -8,6 +8,7 @@ const { NotExecuted, afterPossibleEffect, isGuardRefusal, outcomeUnknown } = req
 const { isResponse, keepBody } = require('./fetched.cjs')
 const { callTimeout, within } = require('./limits.cjs')
 const { markOfResult, withMark } = require('./marks.cjs')
+const { ThrownRedirect } = require('./redirects.cjs')
 const { responseOf, resultOf } = require('./results.cjs')
 
 /** @import { Operation } from './operation.cjs' */
@@ -35,6 +36,11 @@ const asStored = (value, response) => response.body_omitted ? value : resultOf(/
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
+  if (value instanceof ThrownRedirect) { // The function declined does not expect it.
+    const response = await encodeResult(value.value, /** @type {any} */ ({ client, settings: {} }))
+    response.headers['onced-thrown'] = 'redirect'
+    return response
+  }
   if (isResponse(value)) await keepBody(value)
   const response = responseOf(value)
   if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')

@@ -158,12 +158,15 @@ const unread = new WeakMap()
 /** @type {(req: http.IncomingMessage) => boolean} */
 const isUnread = req => unread.get(req)?.length === req.readableLength && unread.has(req) && !req.readableEnded
 
+/** @type {() => OncedError} */
+const incompleteBody = () => new OncedError('invalid_request', 'the request body is incomplete', { retry: 'same_key' })
+
 /** Returns the body, which remains available to later parsers, or undefined if a parser has consumed it. */
 async function readBody(req, { maxRequest: max, mode }) {
   let bytes
   if (isUnread(req)) bytes = unread.get(req) // The middleware is used twice.
   else if (req.readableDidRead || req.readableEnded) return undefined
-  else if (!(req.headers['content-length'] > max)) bytes = await readAhead(req, max, mode === 'observe')
+  else if (!(req.headers['content-length'] > max)) bytes = await (req.readAhead?.(max) ?? readAhead(req, max, mode === 'observe'))
   if (bytes?.length <= max) {
     unread.set(req, bytes)
     return bytes
@@ -195,11 +198,12 @@ function readAhead(req, max, keepsAll) {
       if (!chunk || size > max) finish()
       return chunk ? true : req.push(null)
     }
-    req.once('close', () => {
-      reject(new OncedError('invalid_request', 'the request body is incomplete', { retry: 'same_key' }))
-    })
+    req.once('close', () => reject(incompleteBody()))
     req.read(0)
   })
 }
 
-module.exports = { arrivals, boundaryOf, headerLines, isUnread, noteArrivals, parseKey, parsedBody, readBody, requestStarts, splitURL }
+module.exports = {
+  arrivals, boundaryOf, headerLines, incompleteBody, isUnread, noteArrivals, parseKey, parsedBody, readBody, requestStarts,
+  splitURL,
+}

@@ -86,7 +86,8 @@ async function decodeFor(req, lines, body) {
 /** Returns the headers that a replay includes. */
 function replayable(headers, { keepHeaders }) {
   const keep = keepHeaders.map(name => name.toLowerCase())
-  return omit(endToEnd(headers), ['set-cookie', 'www-authenticate', 'date'].filter(name => !keep.includes(name)))
+  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date'] // Next.js repeats its cookies.
+  return omit(endToEnd(headers), personal.filter(name => !keep.includes(name)))
 }
 
 /** Returns the headers that are meant for the client, not for one connection or for onced. */

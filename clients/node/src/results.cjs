@@ -4,6 +4,8 @@
 // types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
 // the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
 // is "none" if the result could not be encoded.
+//
+// With the header Onced-Thrown, the function has thrown a redirect. The result is its Response, or its digest in Next.js.
 'use strict'
 
 const { types: is } = require('node:util')
@@ -87,17 +89,27 @@ function responseOf(result) {
   }
 }
 
+/** @type {(response: { headers?: string[][] }, wanted: string) => string | undefined} */
+const storedHeader = ({ headers }, wanted) => headers?.find(([name]) => name.toLowerCase() === wanted)?.[1]
+
 /** @type {(response: { headers?: string[][] }) => boolean} */
-const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
+const isErased = response => storedHeader(response, 'onced-erased') !== undefined
 
 /**
- * Returns the result that a response stores.
+ * Returns the result that a response stores, or throws its redirect.
  * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
  * @param {any} [encoded] the result of responseOf, for the first call
  * @returns {unknown}
  */
 function resultOf(response, encoded) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  const result = decodeResult(response, encoded)
+  if (!storedHeader(response, 'onced-thrown')) return result
+  throw typeof result === 'string' ? Object.assign(new Error('NEXT_REDIRECT'), { digest: result }) : result
+}
+
+/** @type {typeof resultOf} */
+function decodeResult(response, encoded) {
+  const types = storedHeader(response, 'onced-types')
   if (response.body_omitted) {
     const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)

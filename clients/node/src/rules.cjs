@@ -182,7 +182,7 @@ function matchPath(template, path) {
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, relativePath, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, relativePath, params = call.params ?? call.request.params ?? {} } = /** @type {Match} */ (call.match)
   checkRelative(call)
   const route = () => {
     if (relativePath) return undefined // A router with another prefix can have the same template.
@@ -215,7 +215,7 @@ async function subjectOfCall(call, bytes, settings) {
  * @returns {Promise<{ payment?: Payment, noOrder?: unknown }>}
  */
 async function paymentOfCall(call, bytes, settings, account) {
-  const { rule, params = call.request.params ?? {} } = call.match
+  const { rule, params = call.params ?? call.request.params ?? {} } = call.match
   const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the order cannot be read; nothing was started')
   const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
   if (!call.route && [order].flat().includes(undefined)) {

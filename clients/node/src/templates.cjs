@@ -17,7 +17,8 @@ const segmentsOf = path => path.split('/').filter(Boolean)
  */
 function templateOf(call) {
   if (typeof call.route !== 'string') return undefined
-  const prefix = call.framework === 'fastify' ? '' : call.framework === 'koa' ? koaPrefix(call) : expressPrefix(call)
+  const isWhole = ['fastify', 'hono'].includes(call.framework)
+  const prefix = isWhole ? '' : call.framework === 'koa' ? koaPrefix(call) : expressPrefix(call)
   if (prefix === undefined || (prefix + call.route).includes('*')) return undefined
   return '/' + segmentsOf(`${prefix}/${call.route}`).join('/')
 }

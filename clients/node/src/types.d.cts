@@ -108,6 +108,7 @@ export interface Identity {
   fingerprint: string
   tag: string
   needsTag?: boolean
+  parsedFingerprint?(): unknown
 }
 
 /** The options of an operation, with their defaults. Durations are in milliseconds. */

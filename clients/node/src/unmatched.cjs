@@ -48,7 +48,8 @@ class UnmatchedCheck {
   }
 
   /** @param {any} call the result of adapt */
-  note({ req, server: injectedInto }) {
+  note({ req, server: injectedInto, isStandard }) {
+    if (isStandard) return noteCall() // Its request of node:http is not known.
     protection.requests.add(req)
     const server = req.socket?.server ?? injectedInto
     if (!server?.once) return

@@ -23,7 +23,7 @@ const { watches } = require('./watches.cjs')
 const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
-  Hono: 'call client.once in the handler instead',
+  Hono: 'add the middleware to the routes of the application',
   Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12',
 }
@@ -71,6 +71,7 @@ class Watch {
   /** @returns {Promise<unknown>} the result of the middleware's next function */
   async run() {
     const { call } = this
+    if (call.isStandard) return call.next(this) // It passes each error to fail.
     watches.set(call.req, this)
     // After an error of the source, Nest ends the response as if it were complete.
     call.res.on('pipe', source => source.once?.(errorMonitor, error => this.#held.isEventStream && this.fail(error)))
@@ -233,14 +234,14 @@ function unwatchedFramework(call, status, callers) {
 
 /**
  * Reports whether an error was made to become a response: by http-errors, which Express, Koa, and @fastify/sensible
- * use, by Fastify, or by Nest. The status of any other error describes another service's response.
+ * use, by Fastify, by Nest, or by Hono. The status of any other error describes another service's response.
  * @param {any} error
  * @returns {boolean}
  */
 function isHTTPError(error) {
   return typeof error?.expose === 'boolean' && typeof error.status === 'number' ||
     error?.name === 'FastifyError' || /^FST_/.test(error?.code) ||
-    typeof error?.getStatus === 'function' && typeof error.getResponse === 'function'
+    typeof error?.getResponse === 'function' && ('getStatus' in error || 'res' in error)
 }
 
 /**

@@ -17,7 +17,7 @@ test('a TypeScript program compiles against the published types', { ...withPacka
   for (const file of ['package.json', ...files.filter(name => /\.[cm][jt]s$/.test(name))]) {
     fs.copyFileSync(path.join(__dirname, '..', file), path.join(installed, file))
   }
-  for (const name of ['@types', 'fastify']) {
+  for (const name of ['@types', 'fastify', 'hono']) {
     fs.symlinkSync(path.resolve(process.env.ONCED_NODE_MODULES, name), path.join(project, 'node_modules', name))
   }
   const main = path.join(project, 'program.mts')

@@ -6,7 +6,7 @@ const { randomUUID } = require('node:crypto')
 const fs = require('node:fs')
 const http = require('node:http')
 const path = require('node:path')
-const { header, listen, send } = require('./helper.cjs')
+const { header, listen, optional, send } = require('./helper.cjs')
 
 const directory = path.join(__dirname, '../../vectors')
 const quiet = { warn() {}, error() {} }
@@ -104,16 +104,14 @@ const runners = {
     for (const [name, value] of Object.entries(c.options ?? {})) {
       options[name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())] = value
     }
-    const server = await listen(middleware(client, nodes, options, (req, res) => {
+    const server = await listen(middleware(client, nodes, options, () => {
       runs++
       if (c.handler.throws) throw new Error('the handler fails')
-      for (const [name, value] of c.handler.headers ?? []) res.appendHeader(name, value)
-      res.statusCode = c.handler.status
-      res.end(bytesOf(c.handler))
+      return c.handler
     }), t)
     const request = c.client ?? { method: 'POST', headers: [['Idempotency-Key', 'k']] }
     const first = await send(server.url, request)
-    if (c.first) checkResponse(first, c.first)
+    if (c.first) checkResponse(first, c.first, client.isWrapped)
     const expected = c.calls ?? []
     await nodes.replied(expected.length && expected.length + 1) // The last call can come after the response.
     const calls = nodes.calls.slice(1)
@@ -124,10 +122,10 @@ const runners = {
       if (want.request.token) assert.equal(body.token, want.request.token)
       if (want.request.response) {
         assert.equal(body.response.body_omitted ?? false, want.request.response.body_omitted ?? false)
-        checkMessage({ ...body.response, body: bytesOf(body.response) }, want.request.response)
+        checkMessage({ ...body.response, body: bytesOf(body.response) }, want.request.response, client.isWrapped)
       }
     }
-    if (c.replay) checkResponse(await send(server.url, request), c.replay)
+    if (c.replay) checkResponse(await send(server.url, request), c.replay, client.isWrapped)
     assert.equal(runs, c.handler ? 1 : 0)
   },
 
@@ -166,9 +164,13 @@ const runners = {
 /** Returns a listener that responds with 500 if the handler fails, as frameworks do. */
 function middleware(client, nodes, options, handler) {
   const protect = client.onced({ account: 'shared', nodes: nodes.urls, token: nodes.token, log: quiet, ...options })
+  if (client.isWrapped) return listenerOf(protect.wrap(() => responseOf(handler())))
   return (req, res) => protect(req, res, () => {
     try {
-      handler(req, res)
+      const response = handler()
+      for (const [name, value] of response.headers ?? []) res.appendHeader(name, value)
+      res.statusCode = response.status
+      res.end(bytesOf(response))
     } catch {
       res.statusCode = 500
       res.end()
@@ -176,15 +178,26 @@ function middleware(client, nodes, options, handler) {
   })
 }
 
+const listenerOf = handler => optional('@hono/node-server').getRequestListener(handler, { overrideGlobalObjects: false })
+
+const responseOf = c => new Response(bytesOf(c).length > 0 ? bytesOf(c) : null, { status: c.status, headers: c.headers })
+
 /** @type {(rawHeaders: string[]) => object} a request for direct */
 const bare = rawHeaders => ({ method: 'POST', url: '/', rawHeaders, headers: {}, readableEnded: true })
 
 /** Passes a request to the middleware without a connection, because HTTP clients refuse some of the headers. */
-function direct(client, nodes, req, options) {
+async function direct(client, nodes, req, options) {
+  const protect = client.onced({ account: 'shared', nodes: nodes.urls, token: nodes.token, log: quiet, ...options })
+  const handler = () => assert.fail('the handler runs')
+  if (client.isWrapped) {
+    const headers = req.rawHeaders.flatMap((name, i) => i % 2 ? [] : [[name, req.rawHeaders[i + 1]]])
+    const response = await protect.wrap(handler)(new Request(`http://internal${req.url}`, { method: req.method, headers, body: req.rawBody }))
+    return { status: response.status, body: await response.text() }
+  }
   return new Promise(resolve => {
     const res = new http.ServerResponse(req)
     res.end = body => resolve({ status: res.statusCode, body })
-    client.onced({ account: 'shared', nodes: nodes.urls, token: nodes.token, log: quiet, ...options })(req, res, () => assert.fail('the handler runs'))
+    protect(req, res, handler)
   })
 }
 
@@ -231,19 +244,21 @@ function bytesOf({ body, body_base64: base64, body_size: size }) {
   return base64 ? Buffer.from(base64, 'base64') : Buffer.from(body ?? 'x'.repeat(size ?? 0))
 }
 
-function checkResponse(got, want) {
+function checkResponse(got, want, isJoined) {
   const problem = /problem\+json/.test(header(got, 'Content-Type')) ? JSON.parse(got.body) : {}
   assert.deepEqual([problem.code, problem.retry], [want.code, want.retry])
   const marker = want.replayed === null ? null : String(want.replayed)
-  checkMessage(got, { ...want, headers: [...want.headers ?? [], ['Idempotency-Replayed', marker]] })
+  checkMessage(got, { ...want, headers: [...want.headers ?? [], ['Idempotency-Replayed', marker]] }, isJoined)
 }
 
-function checkMessage(got, want) {
+/** isJoined means that the lines of a header have passed through a Response, which joins them. */
+function checkMessage(got, want, isJoined) {
   assert.equal(got.status, want.status)
   for (const [name] of want.headers ?? []) {
     const values = lines => lines.filter(line => line[0].toLowerCase() === name.toLowerCase()).map(line => line[1])
       .filter(value => value !== null)
-    assert.deepEqual(values(got.headers), values(want.headers), name)
+    const compared = lines => isJoined && name !== 'Set-Cookie' ? values(lines).join(', ') : values(lines)
+    assert.deepEqual(compared(got.headers), compared(want.headers), name)
   }
   if ('body' in want || want.body_base64 || want.body_size) assert.deepEqual(Buffer.from(got.body), bytesOf(want))
 }

@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { loadCopy, source } = require('./copy.cjs')
-const { send } = require('./helper.cjs')
+const { send, withPackages } = require('./helper.cjs')
 const { cluster, files, run } = require('./vectors.cjs')
 
 /** Loads another version of onced.cjs. It gives up patience milliseconds after the nodes of a test are gone. */
@@ -18,6 +18,15 @@ for (const name of files) {
     for (const failure of await Promise.all(run(name, load(source, 10_000), { lanes: 2, limit: 60_000 }))) {
       if (failure) assert.fail(`${failure.name}: ${failure.error.stack}`)
     }
+  })
+}
+
+for (const name of files.filter(name => name !== 'failover')) {
+  test(`vectors in the wrapper: ${name}`, { skip: withPackages.skip }, async () => {
+    const failures = await Promise.all(run(name, { ...load(source, 10_000), isWrapped: true }, { lanes: 2, limit: 60_000 }))
+    // A Request joins the lines of a header.
+    const others = failures.filter(failure => failure && failure.name !== 'fingerprints: two types: compared byte by byte')
+    assert.deepEqual(others.map(({ name, error }) => `${name}: ${error}`), [])
   })
 }
 

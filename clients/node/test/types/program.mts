@@ -2,6 +2,7 @@
 import { createServer } from 'node:http'
 import express, { type Request } from 'express'
 import Fastify, { type FastifyRequest } from 'fastify'
+import { Hono, type Context as HonoContext } from 'hono'
 import Koa, { type Context } from 'koa'
 import { Client, MemoryClient, NotExecuted, OncedError, errorResponse, onced, type Reservation } from 'onced'
 import { OnceError, fetchOnce } from 'onced/fetch-once'
@@ -18,6 +19,23 @@ new Koa().use(onced<Context>({ account: ctx => BigInt(ctx.get('X-Account')) }))
 
 const protect = onced({ optional: true, account: 'shared', mode: 'observe' })
 createServer((req, res) => protect(req, res, () => res.end(req.onced?.key)))
+
+new Hono().post('/orders/:order', onced<HonoContext>({ account: c => c.req.header('X-Account') }), c => {
+  // @ts-expect-error: The parameter keeps its type.
+  c.req.param('order') satisfies number
+  return c.text(c.req.param('order'))
+})
+
+type CookieRequest = globalThis.Request & { cookies: Map<string, string> }
+const pay = protect.wrap(async (request: CookieRequest, context: { params: Promise<{ order: string }> }) => {
+  return Response.json([request.onced?.key, request.cookies.size, await context.params])
+})
+pay satisfies (request: CookieRequest, context: { params: Promise<{ order: string }> }) => Promise<Response>
+// @ts-expect-error: A further argument keeps its type.
+await pay({} as CookieRequest, { params: 7 })
+await protect.wrap(async request => new Response(await request.text()))(new globalThis.Request('http://shop.test'))
+// @ts-expect-error: A handler returns a Response.
+protect.wrap(() => 'paid')
 
 onced<Request>({ account: 'shared', key: async req => req.get('X-Event') ?? 7 })
 // @ts-expect-error: An object cannot be a key.

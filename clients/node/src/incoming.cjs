@@ -1,0 +1,77 @@
+// Presents a standard Request to the middleware as a request of node:http.
+'use strict'
+
+const { readUpTo } = require('./fetched.cjs')
+const { incompleteBody } = require('./request.cjs')
+
+/** The property of a Request with its stand-in, by whose identity nested middlewares recognize it. */
+const standIn = Symbol()
+
+/** @type {(request: Request, members: object) => unknown} It keeps the object, because frameworks add their own members. */
+const override = (request, members) => Object.defineProperties(request, Object.getOwnPropertyDescriptors(members))
+
+/**
+ * @param {any} request
+ * @param {{ arrayBuffer(): Promise<ArrayBuffer> }} reader of the body, which a framework can have cached
+ * @returns {any}
+ */
+function incomingOf(request, reader = request) {
+  const { method, url, signal } = request
+  const headers = Object.fromEntries(request.headers)
+  delete headers['accept-encoding'] // A replay must be decompressed, because Next.js removes its Content-Encoding.
+  return request[standIn] ??= {
+    method, url, signal, headers,
+    rawHeaders: Object.entries(headers).flat(),
+    socket: { readableEnded: true, once() {}, off() {} }, // Only the client closes it.
+    /** @type {(this: any, max: number) => Promise<Buffer | undefined>} */
+    async readAhead(max) {
+      const isBounded = headers['content-length'] || request.bodyUsed
+      const bytes = await (isBounded ? reader.arrayBuffer().then(Buffer.from) : readCopy(request.clone().body, max)).finally(() => {
+        if (signal.aborted) throw incompleteBody() // After a disconnect, Next.js passes an empty body.
+      })
+      if (bytes) keepReadable(request, bytes)
+      this.readableLength = bytes?.length
+      return bytes
+    },
+  }
+}
+
+/** @type {(copy: ReadableStream | null, max: number) => Promise<Buffer | undefined>} The original stays intact. */
+async function readCopy(copy, max) {
+  const bytes = await readUpTo(copy?.values({ preventCancel: true }), max)
+  copy?.cancel().catch(() => {}) // This settles only when the original ends.
+  return bytes
+}
+
+/** @type {ThisType<Request>} All requests share this getter, because a new one for each would burden the garbage collector. */
+const newStream = {
+  get body() {
+    return this.clone().body
+  },
+}
+
+/** @type {(request: Request, body: any) => void} lets the functions of the options and the handler each read the body */
+function keepReadable(request, body) {
+  const clone = () => new Request(request.url, { body, method: request.method, headers: request.headers })
+  const text = async () => new TextDecoder().decode(body)
+  override(request, newStream)
+  override(request, {
+    clone, text,
+    bodyUsed: false,
+    json: () => text().then(JSON.parse),
+    arrayBuffer: () => clone().arrayBuffer(),
+    blob: () => clone().blob(),
+    bytes: () => clone().bytes(),
+    formData: () => clone().formData(),
+  })
+}
+
+/** @type {(request: Request, reservation: any) => void} The reservation's signal does not abort after a disconnect. */
+function showReservation(request, { key, signal }) {
+  override(request, { signal })
+  if (request.headers.get('idempotency-key') === key) return
+  override(request, { headers: new Headers(request.headers) }) // The original can be immutable.
+  request.headers.set('idempotency-key', key)
+}
+
+module.exports = { incomingOf, showReservation }

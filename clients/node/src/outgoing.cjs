@@ -1,0 +1,66 @@
+// Turns what the middleware writes to a response of node:http into a standard Response.
+'use strict'
+
+const { OutgoingMessage } = require('node:http')
+const { PassThrough, Readable, finished } = require('node:stream')
+const { shutdown } = require('./shutdown.cjs')
+
+const sendTime = 500 // for the framework to send the last response before a signal ends the process
+
+class Outgoing extends OutgoingMessage {
+  /** @type {PromiseWithResolvers<Response>} */
+  result = Promise.withResolvers()
+  /** @type {PassThrough | undefined} the body, if it is sent before its end */
+  #stream
+
+  /** @param {AbortSignal} signal aborts when the client disconnects */
+  constructor(signal) {
+    super()
+    this.signal = signal
+  }
+
+  /** @param {number} status */
+  writeHead(status) {
+    this.status = status
+  }
+
+  flushHeaders() {
+    this.#stream = new PassThrough({ signal: this.signal }).on('drain', () => this.emit('drain'))
+    finished(this.#stream, () => this.#close())
+    this.#respond(Readable.toWeb(this.#stream))
+  }
+
+  /** @type {(chunk: Uint8Array) => any} */
+  write(chunk) {
+    return this.#stream?.write(chunk)
+  }
+
+  /** @type {(body?: any) => any} */
+  end(body) {
+    if (this.#stream) this.#stream.end(body)
+    else this.#respond(body?.length ? body : null)
+    setTimeout(() => this.emit('finish'), shutdown.isStopping() ? sendTime : 0)
+  }
+
+  /** @type {(error?: Error) => any} */
+  destroy(error) {
+    this.result.reject(error)
+    this.#stream?.destroy(error)
+    this.#close()
+  }
+
+  #close() {
+    this.destroyed = true
+    this.emit('close')
+    this.emit('drain')
+  }
+
+  /** @param {any} body */
+  #respond(body) {
+    /** @type {any[]} */
+    const headers = Object.entries(this.getHeaders()).flatMap(([name, values]) => [values].flat().map(value => [name, value]))
+    this.result.resolve(new Response(body, { status: this.status, headers }))
+  }
+}
+
+module.exports = { Outgoing }
