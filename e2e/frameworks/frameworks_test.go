@@ -12,6 +12,8 @@ type framework struct {
 	runtime string   // "node", "python3", or "go"
 	program string   // replaces the runtime in PATH
 	args    []string // of the runtime
+
+	build func() ([]string, error) // prepares the service, and returns the arguments that replace args
 }
 
 var frameworks = []framework{
@@ -20,6 +22,8 @@ var frameworks = []framework{
 	{name: "fastify", runtime: "node", args: []string{"services/node/fastify.cjs"}},
 	{name: "koa", runtime: "node", args: []string{"services/node/koa.cjs"}},
 	{name: "nest", runtime: "node", args: []string{"services/node/nest.cjs"}},
+	{name: "hono", runtime: "node", args: []string{"services/node/hono.cjs"}},
+	next,
 	{name: "fastapi", runtime: "python3", args: []string{"services/python/fastapi_service.py"}},
 	{name: "django", runtime: "python3", args: []string{"services/python/django_service.py"}},
 	{name: "django-ninja", runtime: "python3", args: []string{"services/python/ninja_service.py"}},

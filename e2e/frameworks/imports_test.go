@@ -20,7 +20,10 @@ var imports = map[string]string{
 	"koa.cjs":     "koa koa-compress koa-jwt koa-mount @koa/bodyparser @koa/multer @koa/router multer stripe",
 	"nest.cjs": "@nestjs/common @nestjs/core @nestjs/jwt @nestjs/platform-express " +
 		"class-transformer class-validator compression reflect-metadata rxjs stripe",
-	"pays.cjs": "express http-errors",
+	"hono.cjs":      "hono @hono/node-server stripe",
+	"next":          "next react react-dom stripe",
+	"pays.cjs":      "express http-errors",
+	"pays-hono.cjs": "hono @hono/node-server",
 
 	"fastapi_service.py": "fastapi jwt pydantic python_multipart stripe uvicorn",
 	"django_service.py":  "django gunicorn jwt rest_framework rest_framework_simplejwt stripe",

@@ -33,6 +33,7 @@ var payers = []framework{
 	{name: "gateway", runtime: "go"},
 	{name: "nethttp", runtime: "go"},
 	{name: "express", runtime: "node", args: []string{"services/node/pays.cjs"}},
+	{name: "hono", runtime: "node", args: []string{"services/node/pays-hono.cjs"}},
 	{name: "fastapi", runtime: "python3", args: []string{"services/python/pays_fastapi.py"}},
 	{name: "django", runtime: "python3", args: []string{"services/python/pays_django.py"}},
 }

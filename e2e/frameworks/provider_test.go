@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -74,6 +75,9 @@ func newProvider(t *testing.T, node string) *provider {
 		p.mu.Unlock()
 		p.pass(call{charging, key})
 		_, _ = io.WriteString(w, id) // fails only if the service was killed
+	})
+	mux.HandleFunc("GET /charge", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, strings.Join(p.chargesOf(r.URL.Query().Get("key")), " "))
 	})
 	mux.HandleFunc("POST /step", func(_ http.ResponseWriter, r *http.Request) {
 		p.pass(call{stepping, r.URL.Query().Get("key")})

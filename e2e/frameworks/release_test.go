@@ -12,6 +12,9 @@ import (
 func TestBesideRelease(t *testing.T) {
 	released.require(t)
 	for _, f := range frameworks {
+		if f.name == "hono" || f.name == "next" { // The released client does not work there.
+			continue
+		}
 		t.Run(f.name, func(t *testing.T) {
 			f.require(t)
 			t.Parallel()

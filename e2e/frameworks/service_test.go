@@ -45,15 +45,21 @@ func (f framework) start(t *testing.T, p *provider, o options) *service {
 		program, err = c.goService()
 		must(t, err)
 	}
+	args := f.args
+	if f.build != nil {
+		args, err = f.build()
+		must(t, err)
+	}
 	s := &service{framework: f, provider: p}
 	s.addr, err = harness.FreeAddr()
 	must(t, err)
 	_, port, _ := strings.Cut(s.addr, ":")
-	s.Args, s.Log = append([]string{program}, f.args...), filepath.Join(t.TempDir(), "service.log")
+	s.Args, s.Log = append([]string{program}, args...), filepath.Join(t.TempDir(), "service.log")
 	s.Env = []string{
 		"PORT=" + port, "ONCED_NODES=" + cmp.Or(o.nodes, p.URL), "CLIENTS=" + filepath.Join(source, "clients"),
 		"PROVIDER=" + p.URL, "JWT_SECRET=" + secret, fmt.Sprint("LEASE=", cmp.Or(o.lease, 600)),
 		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
+		"NEXT_TELEMETRY_DISABLED=1",
 	}
 	if o.close {
 		s.Env = append(s.Env, "SHUTDOWN=close")

@@ -90,6 +90,9 @@ func requireFramework(t *testing.T, examples string) {
 	if strings.Contains(examples, "\nnode ") {
 		testenv.NodeModules(t, "express")
 	}
+	if strings.Contains(examples, "\nnpx next ") {
+		testenv.NodeModules(t, "next")
+	}
 	for _, program := range []string{"nginx", "php", "python3", "redis-cli", "redis-server"} {
 		if strings.Contains(examples, "\n"+program+" ") {
 			testenv.Programs(t, program)
@@ -130,6 +133,9 @@ func runExamples(t *testing.T, page string) {
 	}
 	installClients(t, dir)
 	goModule(t, dir)
+	if err := os.WriteFile(filepath.Join(dir, "next.config.js"), []byte(testenv.NextConfig), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	files, _ := filepath.Glob(filepath.Join(dir, "examples/*/*.*"))
 	for _, file := range files {
 		if err := os.WriteFile(file, []byte(ports.Replace(rig.ReadFile(t, file))), 0o600); err != nil {
@@ -144,7 +150,7 @@ func runExamples(t *testing.T, page string) {
 		cmd := exec.Command("bash", "-euc", script)
 		cmd.Dir = dir
 		cmd.Env = append(rig.PlainEnv(), "PATH="+dir+":"+os.Getenv("PATH"), "CURL_HOME="+dir, "GOFLAGS=-mod=mod", "ONCED_HTTP_ADDR="+api, "ONCED_CLUSTER_ADDR="+cluster, "ONCED_NODES=http://"+api,
-			"PORT="+port, "UVICORN_PORT="+port, "DATABASE_URL="+database)
+			"PORT="+port, "UVICORN_PORT="+port, "DATABASE_URL="+database, "NEXT_TELEMETRY_DISABLED=1")
 		if strings.Contains(page, "<!-- test: file onced.yaml") { // the file may not have an addr
 			cmd.Env = append(cmd.Env, "ONCED_GATEWAY_ADDR="+gateway)
 		}
@@ -170,6 +176,9 @@ func runExamples(t *testing.T, page string) {
 		case "output":
 			testenv.MatchOutput(t, output, text)
 		case "file":
+			if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, argument)), 0o700); err != nil {
+				t.Fatal(err)
+			}
 			if err := os.WriteFile(filepath.Join(dir, argument), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}

@@ -41,7 +41,7 @@ chaos           all  timed
 race            all  timed
 slow            all  timed   binary,npm,pip  e2e,slow      -p=1 ./e2e/checkout ./e2e/frameworks ./e2e/gateway ./e2e/manual ./e2e/mistakes ./e2e/packaging ./e2e/security
 libraries       all  timed   binary,npm,pip  -             -race ./gateway/grpctest ./gateway/stripetest ./redisapi/clienttest
-console         all  timed   binary          -             ./console/browsertest
+console         all  timed   binary,npm      -             ./console/browsertest
 site            all  timed   binary,npm-site slow          ./console/browsertest
 packages        all  timed   binary,npm,pip  e2e           ./e2e/packaging
 conform         all  timed   binary          e2e           -parallel=4 ./lab/conform
