@@ -67,7 +67,7 @@ func (c *appsCommand) validate() error {
 		return errors.New("--duration is too small; use at least 100ms")
 	case c.memory > 0 && c.commit != "":
 		return errors.New("use either --memory or --baseline-commit")
-	case c.memory > 0 && slices.Contains(c.names, apps.Gateway):
+	case c.memory > 0 && (slices.Contains(c.names, apps.Gateway) || slices.Contains(c.names, apps.Wrapper)):
 		return errors.New("--memory measures a middleware; select express, fastapi, or flask with --only")
 	}
 	return c.disks.Validate()
@@ -143,7 +143,7 @@ func (c *appsCommand) describe(name string) []string {
 		fmt.Sprintf("Runs: %d of %s for each variant; the figures are medians (lowest–highest)", c.Runs, c.Duration),
 		fmt.Sprintf("onced: a cluster of %d without TLS; a majority syncs each write to disk before the response", c.Nodes),
 	}
-	if name == apps.Gateway {
+	if name == apps.Gateway || name == apps.Wrapper {
 		return lines
 	}
 	lines = append(lines, "Redis: one server without a replica or a disk, which loses all keys in a crash")

@@ -22,7 +22,7 @@ import (
 const Gateway = "gateway"
 
 // Names lists the applications.
-var Names = []string{"express", "fastapi", "flask", Gateway}
+var Names = []string{"express", "fastapi", "flask", Wrapper, Gateway}
 
 // lightLoad is the load with which the gateway is measured.
 var lightLoad = harness.LoadOptions{Callers: 1, Rate: 100}

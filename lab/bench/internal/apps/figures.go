@@ -35,6 +35,10 @@ func addRun(r *report.Report, title string, samples map[string]*sample) error {
 			return fmt.Errorf("%s: the run ended before its first request; use a longer --duration", variant)
 		}
 	}
+	if samples[nodeShops[1].protected] != nil {
+		addCosts(r, title, samples)
+		return nil
+	}
 	add := func(m report.Metric, figure func(*sample) float64, except ...string) {
 		m.Name = title + ", " + m.Name
 		for variant, s := range samples {

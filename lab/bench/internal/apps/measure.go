@@ -22,7 +22,7 @@ const (
 
 // warmUps has the number of requests after which an application's cost is stable. Node.js needs that many to compile its
 // code. The variants of the gateway share one process.
-var warmUps = map[string]int{"express": 12_000, "fastapi": 1000, "flask": 1000, Gateway: 4000}
+var warmUps = map[string]int{"express": 12_000, "fastapi": 1000, "flask": 1000, Wrapper: 12_000, Gateway: 4000}
 
 // warmUp sends concurrent requests, and then single ones, which can take another path through a client.
 func (s *setup) warmUp(ctx context.Context, v *variant) error {

@@ -49,7 +49,10 @@ func (s *setup) close() {
 
 // startVariants starts all variants of the application. The bare one is the first.
 func (s *setup) startVariants(ctx context.Context) ([]*variant, error) {
-	shop, err := s.startShop(ctx, unprotected, root())
+	if s.name == Wrapper {
+		return s.startNodeShops(ctx)
+	}
+	shop, err := s.startShop(ctx, s.name, unprotected, root())
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +89,7 @@ func (s *setup) startWithRedis(ctx context.Context) (v *variant, err error) {
 	if err := s.start(ctx, redis, s.redisAddr); err != nil {
 		return nil, fmt.Errorf("starting Redis (Debian: apt-get install redis-server): %w", err)
 	}
-	shop, err := s.startShop(ctx, byRedis, root())
+	shop, err := s.startShop(ctx, s.name, byRedis, root())
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +98,7 @@ func (s *setup) startWithRedis(ctx context.Context) (v *variant, err error) {
 
 // startMiddleware starts a variant with the middleware of a source tree.
 func (s *setup) startMiddleware(ctx context.Context, name, source string) (*variant, error) {
-	shop, err := s.startShop(ctx, byOnced, source)
+	shop, err := s.startShop(ctx, s.name, byOnced, source)
 	if err != nil {
 		return nil, err
 	}

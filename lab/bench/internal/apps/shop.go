@@ -61,18 +61,20 @@ func command(name, host, port string) []string {
 	case "flask":
 		return []string{python, "-B", "-m", "gunicorn", "--chdir", dir, "--bind", net.JoinHostPort(host, port),
 			"--workers", "1", "--threads", "8", "--no-control-socket", "flask_shop:app"}
+	case "hono", "handler":
+		return []string{"node", filepath.Join(dir, "hono.cjs"), name}
 	}
 	return []string{"node", filepath.Join(dir, "express.cjs")}
 }
 
-// startShop starts the application with the clients of the source tree in the directory source.
-func (s *setup) startShop(ctx context.Context, p protection, source string) (*shop, error) {
+// startShop starts an application with the clients of the source tree in the directory source.
+func (s *setup) startShop(ctx context.Context, app string, p protection, source string) (*shop, error) {
 	addr, err := harness.FreeAddr()
 	if err != nil {
 		return nil, err
 	}
 	host, port, _ := net.SplitHostPort(addr)
-	process := &harness.Process{Args: command(s.name, host, port), Env: []string{
+	process := &harness.Process{Args: command(app, host, port), Env: []string{
 		"PORT=" + port,
 		"PROTECTION=" + string(p),
 		"REDIS_URL=redis://" + s.redisAddr,
