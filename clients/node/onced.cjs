@@ -6460,6 +6460,7 @@ class HeldResponse {
       const original = this.#original[name] = res[name]
       res[name] = (...args) => this.#released ? original.apply(res, args) : replacement.apply(this, args)
     }
+    if (call.isStandard) return // The rest is for code that sees res or the connection.
     let { end } = res
     const noteCall = outer => (...args) => {
       const result = outer.apply(res, args)
@@ -6574,7 +6575,7 @@ class HeldResponse {
   /** Tells the handler that the client has disconnected. */
   #reveal() {
     const { res } = this.#call
-    this.#revealToRequest()
+    this.#revealToRequest?.()
     if (!this.#hidden) return
     this.#hidden = false
     for (const name of ['destroyed', '_closed']) Reflect.set(res, name, true)
@@ -6776,8 +6777,10 @@ function hideDisconnect(req, res, isHidden) {
 /** The property of a Request with its stand-in, by whose identity nested middlewares recognize it. */
 const standIn = Symbol()
 
-/** @type {(request: Request, members: object) => unknown} It keeps the object, because frameworks add their own members. */
-const override = (request, members) => Object.defineProperties(request, Object.getOwnPropertyDescriptors(members))
+/** @type {(request: Request, members: any) => void} It keeps the object, because frameworks add their own members. */
+function override(request, members) {
+  for (const name in members) Object.defineProperty(request, name, { configurable: true, value: members[name] })
+}
 
 /**
  * @param {any} request
@@ -6787,11 +6790,11 @@ const override = (request, members) => Object.defineProperties(request, Object.g
 function incomingOf(request, reader = request) {
   const { method, url, signal } = request
   const headers = Object.fromEntries(request.headers)
-  delete headers['accept-encoding'] // A replay must be decompressed, because Next.js removes its Content-Encoding.
+  headers['accept-encoding'] = '' // A replay must be decompressed, because Next.js removes its Content-Encoding.
   return request[standIn] ??= {
     method, url, signal, headers,
     rawHeaders: Object.entries(headers).flat(),
-    socket: { readableEnded: true, once() {}, off() {} }, // Only the client closes it.
+    socket: { readableEnded: true }, // Only the client closes it.
     /** @type {(this: any, max: number) => Promise<Buffer | undefined>} */
     async readAhead(max) {
       const isBounded = headers['content-length'] || request.bodyUsed
@@ -6812,9 +6815,9 @@ async function readCopy(copy, max) {
   return bytes
 }
 
-/** @type {ThisType<Request>} All requests share this getter, because a new one for each would burden the garbage collector. */
+/** @type {PropertyDescriptor & ThisType<Request>} A new getter for each request would burden the garbage collector. */
 const newStream = {
-  get body() {
+  get() {
     return this.clone().body
   },
 }
@@ -6823,7 +6826,7 @@ const newStream = {
 function keepReadable(request, body) {
   const clone = () => new Request(request.url, { body, method: request.method, headers: request.headers })
   const text = async () => new TextDecoder().decode(body)
-  override(request, newStream)
+  Object.defineProperty(request, 'body', newStream)
   override(request, {
     clone, text,
     bodyUsed: false,
@@ -6881,7 +6884,11 @@ class Outgoing extends OutgoingMessage {
   end(body) {
     if (this.#stream) this.#stream.end(body)
     else this.#respond(body?.length ? body : null)
-    setTimeout(() => this.emit('finish'), shutdown.isStopping() ? sendTime : 0)
+    this.destroyed = true // so that the middleware does not wait until it is sent
+    this.emit('finish')
+    if (!shutdown.isStopping()) return
+    shutdown.begin(this)
+    setTimeout(shutdown.end, sendTime, this)
   }
 
   /** @type {(error?: Error) => any} */
@@ -8690,4 +8697,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.1d8e9e26df64cb2b')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.51c3e419059490ac')] ??= module.exports

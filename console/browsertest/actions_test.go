@@ -15,8 +15,6 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/chromedp/chromedp"
-
 	"github.com/onced/onced/internal/harness"
 	"github.com/onced/onced/lab/testenv"
 )

@@ -48,6 +48,7 @@ class HeldResponse {
       const original = this.#original[name] = res[name]
       res[name] = (...args) => this.#released ? original.apply(res, args) : replacement.apply(this, args)
     }
+    if (call.isStandard) return // The rest is for code that sees res or the connection.
     let { end } = res
     const noteCall = outer => (...args) => {
       const result = outer.apply(res, args)
@@ -162,7 +163,7 @@ class HeldResponse {
   /** Tells the handler that the client has disconnected. */
   #reveal() {
     const { res } = this.#call
-    this.#revealToRequest()
+    this.#revealToRequest?.()
     if (!this.#hidden) return
     this.#hidden = false
     for (const name of ['destroyed', '_closed']) Reflect.set(res, name, true)

@@ -7,8 +7,10 @@ const { incompleteBody } = require('./request.cjs')
 /** The property of a Request with its stand-in, by whose identity nested middlewares recognize it. */
 const standIn = Symbol()
 
-/** @type {(request: Request, members: object) => unknown} It keeps the object, because frameworks add their own members. */
-const override = (request, members) => Object.defineProperties(request, Object.getOwnPropertyDescriptors(members))
+/** @type {(request: Request, members: any) => void} It keeps the object, because frameworks add their own members. */
+function override(request, members) {
+  for (const name in members) Object.defineProperty(request, name, { configurable: true, value: members[name] })
+}
 
 /**
  * @param {any} request
@@ -18,11 +20,11 @@ const override = (request, members) => Object.defineProperties(request, Object.g
 function incomingOf(request, reader = request) {
   const { method, url, signal } = request
   const headers = Object.fromEntries(request.headers)
-  delete headers['accept-encoding'] // A replay must be decompressed, because Next.js removes its Content-Encoding.
+  headers['accept-encoding'] = '' // A replay must be decompressed, because Next.js removes its Content-Encoding.
   return request[standIn] ??= {
     method, url, signal, headers,
     rawHeaders: Object.entries(headers).flat(),
-    socket: { readableEnded: true, once() {}, off() {} }, // Only the client closes it.
+    socket: { readableEnded: true }, // Only the client closes it.
     /** @type {(this: any, max: number) => Promise<Buffer | undefined>} */
     async readAhead(max) {
       const isBounded = headers['content-length'] || request.bodyUsed
@@ -43,9 +45,9 @@ async function readCopy(copy, max) {
   return bytes
 }
 
-/** @type {ThisType<Request>} All requests share this getter, because a new one for each would burden the garbage collector. */
+/** @type {PropertyDescriptor & ThisType<Request>} A new getter for each request would burden the garbage collector. */
 const newStream = {
-  get body() {
+  get() {
     return this.clone().body
   },
 }
@@ -54,7 +56,7 @@ const newStream = {
 function keepReadable(request, body) {
   const clone = () => new Request(request.url, { body, method: request.method, headers: request.headers })
   const text = async () => new TextDecoder().decode(body)
-  override(request, newStream)
+  Object.defineProperty(request, 'body', newStream)
   override(request, {
     clone, text,
     bodyUsed: false,

@@ -39,7 +39,11 @@ class Outgoing extends OutgoingMessage {
   end(body) {
     if (this.#stream) this.#stream.end(body)
     else this.#respond(body?.length ? body : null)
-    setTimeout(() => this.emit('finish'), shutdown.isStopping() ? sendTime : 0)
+    this.destroyed = true // so that the middleware does not wait until it is sent
+    this.emit('finish')
+    if (!shutdown.isStopping()) return
+    shutdown.begin(this)
+    setTimeout(shutdown.end, sendTime, this)
   }
 
   /** @type {(error?: Error) => any} */

@@ -19,7 +19,7 @@ function honoApp() {
   if (isProtected) app.post('/charge', onced({ account: (c) => c.req.header('X-Account'), wait: '30s' }))
   return app.post('/charge', async (c) => {
     charges += 1
-    const { amount } = await c.req.json()
+    const { amount } = /** @type {{ amount: number }} */ (await c.req.json())
     return c.json({ amount, note }, 201)
   }).fetch
 }
