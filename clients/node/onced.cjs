@@ -6870,9 +6870,10 @@ class Outgoing extends OutgoingMessage {
   }
 
   flushHeaders() {
-    this.#stream = new PassThrough({ signal: this.signal }).on('drain', () => this.emit('drain'))
-    finished(this.#stream, () => this.#close())
+    this.#stream = new PassThrough().on('drain', () => this.emit('drain'))
     this.#respond(Readable.toWeb(this.#stream))
+    // A framework need not cancel the body of a client that has left.
+    finished(this.#stream, { signal: this.signal }, () => this.#close())
   }
 
   /** @type {(chunk: Uint8Array) => any} */
@@ -6894,11 +6895,12 @@ class Outgoing extends OutgoingMessage {
   /** @type {(error?: Error) => any} */
   destroy(error) {
     this.result.reject(error)
-    this.#stream?.destroy(error)
-    this.#close()
+    this.#close(error)
   }
 
-  #close() {
+  /** @param {Error} [error] */
+  #close(error) {
+    this.#stream?.destroy(error)
     this.destroyed = true
     this.emit('close')
     this.emit('drain')
@@ -8697,4 +8699,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.51c3e419059490ac')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.ae840461cbcc50b1')] ??= module.exports

@@ -25,9 +25,10 @@ class Outgoing extends OutgoingMessage {
   }
 
   flushHeaders() {
-    this.#stream = new PassThrough({ signal: this.signal }).on('drain', () => this.emit('drain'))
-    finished(this.#stream, () => this.#close())
+    this.#stream = new PassThrough().on('drain', () => this.emit('drain'))
     this.#respond(Readable.toWeb(this.#stream))
+    // A framework need not cancel the body of a client that has left.
+    finished(this.#stream, { signal: this.signal }, () => this.#close())
   }
 
   /** @type {(chunk: Uint8Array) => any} */
@@ -49,11 +50,12 @@ class Outgoing extends OutgoingMessage {
   /** @type {(error?: Error) => any} */
   destroy(error) {
     this.result.reject(error)
-    this.#stream?.destroy(error)
-    this.#close()
+    this.#close(error)
   }
 
-  #close() {
+  /** @param {Error} [error] */
+  #close(error) {
+    this.#stream?.destroy(error)
     this.destroyed = true
     this.emit('close')
     this.emit('drain')
