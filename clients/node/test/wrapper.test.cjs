@@ -105,7 +105,7 @@ test('a stream that nobody reads is stored after its client has left', async t =
   for (const leavesEarly of [true, false]) {
     const [key, connection] = [randomUUID(), new AbortController()]
     const events = Array.from({ length: 8 }, () => Buffer.alloc(1 << 16, 'x'))
-    const handler = protect(t).wrap(() => {
+    const handler = protect(t, { log: { warn: assert.fail, error: assert.fail } }).wrap(() => {
       if (leavesEarly) connection.abort()
       return new Response(ReadableStream.from(events), { headers: { 'Content-Type': 'text/event-stream' } })
     })
