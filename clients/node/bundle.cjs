@@ -16,7 +16,8 @@ const exported = /^module\.exports = \{[^}]*\}\n/m
 const declarations = /^(?:async function|function|class|const|let) (\w+)/gm
 
 const loader = `// Edge runtimes have no process that lives on between requests, so they could neither renew a lease nor store a late result.
-if (!globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers') {
+const isEdge = !globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers'
+if (isEdge || !Map.prototype.getOrInsert) {
   throw new Error('onced: this runtime cannot run the client, which needs Node.js 26, Bun, or Deno; use one of them, ' +
     "or put onced's gateway in front of the service")
 }

@@ -27,7 +27,8 @@
 'use strict'
 
 // Edge runtimes have no process that lives on between requests, so they could neither renew a lease nor store a late result.
-if (!globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers') {
+const isEdge = !globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers'
+if (isEdge || !Map.prototype.getOrInsert) {
   throw new Error('onced: this runtime cannot run the client, which needs Node.js 26, Bun, or Deno; use one of them, ' +
     "or put onced's gateway in front of the service")
 }
@@ -127,6 +128,9 @@ const operationPending = isStopped => isStopped
   : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
 
 /** @type {() => OncedError} */
+const otherRequest = () => new OncedError('idempotency_conflict', 'the key was first used for a different request')
+
+/** @type {() => OncedError} */
 const alreadyPaid = () => new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
 
 /** @type {(code: unknown) => boolean} */
@@ -186,17 +190,19 @@ function readOptions(options = {}, defaults) {
   }
   for (const [name, value] of Object.entries(settings)) {
     if (value === undefined) continue // The option has no default.
+    const isFunction = typeof value === 'function'
+    const boolean = [typeof value === 'boolean', 'true or false']
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
       mode: [['protect', 'observe', 'emergency'].includes(value), '"protect", "observe", or "emergency"'],
-      account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
-      key: [typeof value === 'function', 'a function of the request'],
-      lookup: [typeof value === 'function', 'a function'],
-      declined: [typeof value === 'function', 'a function of the result'],
-      onUnknown: [typeof value === 'function', 'a function'],
-      steps: [typeof value === 'boolean', 'true or false'],
-      lookupByAccount: [typeof value === 'boolean', 'true or false'],
-      omitResponse: [typeof value === 'boolean', 'true or false'],
+      account: [!value || value === 'shared' || isFunction, 'a function of the request, or "shared"'],
+      key: [isFunction, 'a function of the request'],
+      lookup: [isFunction, 'a function'],
+      declined: [isFunction, 'a function of the result'],
+      onUnknown: [isFunction, 'a function'],
+      steps: boolean,
+      lookupByAccount: boolean,
+      omitResponse: boolean,
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],
@@ -278,8 +284,7 @@ function memoize(compute) {
   return text => {
     if (text.length > 100) return compute(text)
     if (results.size > 500) results.clear()
-    if (!results.has(text)) results.set(text, compute(text))
-    return results.get(text)
+    return results.getOrInsertComputed(text, compute)
   }
 }
 
@@ -443,7 +448,7 @@ function readOperationOptions(options, defaults) {
   const pays = [settings, ...Object.values(settings.routes ?? {})].some(rule => rule?.pays)
   if (!lookup && !steps && !pays) return settings
   const isTiny = typeof options?.timeout === 'number' && options.timeout < 1000 // Probably, seconds were meant.
-  const [, flaw] = [
+  refuseFlaws([
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
     [steps && mode && mode !== 'protect', `steps cannot be combined with mode: '${mode}', which lets duplicates run`],
@@ -453,8 +458,7 @@ function readOperationOptions(options, defaults) {
     [pays && onLapse === 'retry', "pays cannot be combined with onLapse: 'retry', which pays again without proof; remove onLapse"],
     [pays && !isExplicit, "pays requires timeout, the longest time that a charge can take, as in timeout: '30s'"],
     [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
   return settings
 }
 
@@ -490,6 +494,11 @@ const unknownField = /"(?:lookup|steps?|labels|once_per|one_at_a_time|observe_gu
 function explainRefusal(error) {
   const unknown = error.code === 'invalid_request' && unknownField.exec(error.detail)
   return unknown ? nodeTooOld(unknown[0]) : error
+}
+
+/** @type {(flaws: [unknown, string][]) => void} throws the message of the first flaw that applies */
+function refuseFlaws(flaws) {
+  for (const [applies, message] of flaws) if (applies) throw new TypeError(`onced: ${message}`)
 }
 
 // ---- hosting.cjs ----------------------------------------------------------------------------------------------------
@@ -2704,7 +2713,7 @@ function announceUnknown({ client, settings }, event, token) {
   const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
   if (announced.has(id)) return
   addBounded(announced, id)
-  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
+  Promise.try(onUnknown, event).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 // ---- call.cjs -------------------------------------------------------------------------------------------------------
@@ -2928,7 +2937,11 @@ class Operation {
     this.settings = settings
     this.id = id
     this.options = { account: id.account, scope: settings.scope } // of all calls
-    this.#owner = randomUUID() + id.tag
+    this.#changeOwner()
+  }
+
+  #changeOwner() {
+    this.#owner = randomUUID() + this.id.tag
   }
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
@@ -2983,7 +2996,7 @@ class Operation {
   async claim(wait, pays) {
     shutdown.begin(this)
     this.#ignoresGuards = true
-    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#changeOwner() // A reserve that fails can cancel its owner.
     this.#ending = processEnded
     if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
     return this.token > 0
@@ -3075,7 +3088,7 @@ class Operation {
       try {
         if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
           this.#ignoresGuards = true
-          this.#owner = randomUUID() + this.id.tag
+          this.#changeOwner()
           const granted = await this.#reserve(0, this.fields?.step && { pays: null }) // A payment that has run needs no permission.
           if (granted.replayed) return { other: granted }
         }
@@ -3114,7 +3127,7 @@ class Operation {
     const { settings, id: { payment } } = this
     if (!settings.lookup && !payment) return this.#reserve(wait)
     const call = (wait, fields) => {
-      this.#owner = randomUUID() + this.id.tag
+      this.#changeOwner()
       return this.#reserve(wait, fields)
     }
     // An answer needs the fingerprint that got its question, because a conflict would use it up.
@@ -3147,7 +3160,7 @@ class Operation {
       // If the fingerprints are equal, the values of a guard differ.
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
-      this.#owner = randomUUID() + id.tag
+      this.#changeOwner()
       return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
     }
     if (granted.question) return { ...granted, fingerprint }
@@ -3183,7 +3196,7 @@ class Operation {
    * @param {{ owner?: string }} [record]
    */
   #compareTags({ owner } = {}) {
-    if (hasOtherTag(this.id, owner)) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+    if (hasOtherTag(this.id, owner)) throw otherRequest()
   }
 
   async #renew(timeout) {
@@ -3631,8 +3644,7 @@ class Step extends Operation {
     const result = await super.record(ending) // It omits a body that the node refuses.
     const { onLapse, lookup, log = this.client.log } = this.settings
     if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
-      const names = loggedLosses.get(log) ?? new Set()
-      loggedLosses.set(log, names)
+      const names = loggedLosses.getOrInsert(log, new Set())
       addBounded(names, this.name)
       log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
         `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
@@ -3718,9 +3730,8 @@ class SteppedOperation extends Operation {
       return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
     }
     if (ending.outcome === 'executed' && this.skippedStep && !this.#hasLeftBranch) {
-      const { log = this.client.log } = this.settings
-      log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} has skipped the step ` +
-        `${JSON.stringify(this.skippedStep)}, which an earlier attempt began; if the step was renamed, it may have run twice`)
+      this.#warn(`has skipped the step ${JSON.stringify(this.skippedStep)}, which an earlier attempt began; ` +
+        'if the step was renamed, it may have run twice')
     }
     const task = {} // delays a shutdown until the second call, too
     shutdown.begin(task)
@@ -3846,9 +3857,13 @@ class SteppedOperation extends Operation {
 
   /** @param {Stop} stop */
   logStop({ reason, error, problem }) {
+    this.#warn(`is stopped, because ${reason}:`, error === problem ? String(problem.cause) : error)
+  }
+
+  /** @type {(text: string, ...details: unknown[]) => void} */
+  #warn(text, ...details) {
     const { log = this.client.log } = this.settings
-    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
-      error === problem ? String(problem.cause) : error)
+    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} ${text}`, ...details)
   }
 }
 
@@ -4370,14 +4385,13 @@ function readPays(value, hasRequest, more = ['lookupName']) {
   if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
   const { order, lookup, proof = false, name = 'payment', ...others } = value
   const other = Object.keys(others).find(field => !more.includes(field))
-  const [, flaw] = [
+  refuseFlaws([
     [other !== undefined, `pays has no field ${other}; expected ${['order, lookup, proof, name', ...more].join(', ')}`],
     [hasRequest && typeof order !== 'function', 'pays.order must be a function of the request, as in req => req.params.order'],
     [!hasRequest && typeof order === 'function', "pays.order is a function; once expects the order itself, such as 'A-1042'"],
     [typeof lookup !== 'function', `pays.lookup must be a function of the order that returns one of ${orderStatuses.join(', ')}`],
     [typeof proof !== 'boolean', 'pays.proof must be true or false'],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
   const lookupName = others.lookupName === undefined ? undefined : checkName('pays.lookupName', others.lookupName)
   return { order, lookup, lookupName, proof, name: checkName('pays.name', name) }
 }
@@ -4515,15 +4529,14 @@ const namedOptions = {
 /** @type {(options: any) => any} */
 function readNamedOptions(options) {
   const { timeout, labels, pays, scope, resumes } = readOptions(options ?? {}, namedOptions)
-  const [, flaw] = [
+  refuseFlaws([
     [!timeout, "a named operation requires timeout, the longest time that a step can take, as in timeout: '30s'"],
     [typeof scope !== 'string', 'scope must be a string'],
     [resumes !== undefined && typeof resumes !== 'boolean', 'resumes must be true or false'],
     [labels !== undefined && typeof labels !== 'function', 'labels must be a function of the input, as in cart => ({ order: cart.order })'],
     [isPlainObject(pays) && typeof pays.order !== 'function', 'pays.order must be a function of the input, as in cart => cart.order'],
     [typeof pays?.within === 'number' && pays.within < 1000, "pays.within is a number, which means milliseconds; add the unit, as in '15m'"],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
   const settings = readOperationOptions(options, { ...namedOptions, steps: true })
   nameGuards(readGuards(settings), () => undefined, 'because the operation has no route')
   const within = pays?.within === undefined ? undefined : `${milliseconds('within', pays.within)}ms`
@@ -5450,10 +5463,7 @@ class MemoryClient extends Client {
 
   /** @type {(pays: PaymentField) => MemoryOrder} */
   #orderOf({ name, order: parts }) {
-    const id = JSON.stringify([name, parts])
-    const order = this.#orders.get(id) ?? { name, waiters: [] }
-    this.#orders.set(id, order)
-    return order
+    return this.#orders.getOrInsert(JSON.stringify([name, parts]), { name, waiters: [] })
   }
 
   /** @type {(order: MemoryOrder) => Entry[]} */
@@ -7112,8 +7122,7 @@ function parseBody(req, bytes, maxOutputLength) {
   for (const { name, content, isFile } of fields) {
     if (isFile) continue
     const sent = kind === 'multipart' ? content : content.replace(/^[^=]*=?/, '')
-    if (!values.has(name)) values.set(name, [])
-    values.get(name).push(fromUTF8(kind === 'multipart' ? sent : percentDecoded(sent) ?? sent))
+    values.getOrInsert(name, []).push(fromUTF8(kind === 'multipart' ? sent : percentDecoded(sent) ?? sent))
   }
   return Object.fromEntries([...values].map(([name, list]) => [fromUTF8(name), list.length > 1 ? list : list[0]]))
 }
@@ -7262,8 +7271,7 @@ function expressPrefix({ req, req: { route, app, baseUrl = '' }, next, middlewar
   // req.route remains set after its route. Nest wraps the middleware, but passes the function next of the route.
   const isInRoute = next !== req.next || route.stack?.some((/** @type {any} */ { handle }) => handle === middleware)
   if (!isInRoute || !app) return undefined
-  if (!mountPaths.has(route)) mountPaths.set(route, mountPathOf(app, route))
-  const prefix = mountPaths.get(route)
+  const prefix = mountPaths.getOrInsertComputed(route, () => mountPathOf(app, route))
   if (prefix === undefined) return undefined
   // A function can call a router, and an application remembers only its last mount path.
   const [declared, actual] = [prefix, baseUrl].map(path => segmentsOf(path.toLowerCase()))
@@ -7474,6 +7482,9 @@ function matchPath(template, path) {
   return matches ? Object.fromEntries(parts.flatMap((part, i) => part[0] === ':' ? [[part.slice(1), values[i]]] : [])) : undefined
 }
 
+/** @type {(what: string) => OncedError} */
+const unreadable = what => new OncedError('invalid_request', `the body cannot be parsed, so the ${what} cannot be read; nothing was started`)
+
 /**
  * Returns the subject of a call that a rule applies to. Without a guard, nothing about its labels fails the request.
  * @param {any} call the result of adapt, with its match
@@ -7492,8 +7503,7 @@ async function subjectOfCall(call, bytes, settings) {
   }
   const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list its whole path in the option routes')
   const warn = (/** @type {string} */ mistake) => warnOfLabels(rule, settings.log, mistake)
-  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
-    `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
+  const malformed = () => unreadable(`label ${guardsOf(rule)[0]?.label}`)
   try {
     const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels?.(call.request, params) })
     const lacking = isPlainObject(values) && guardsOf(rule).find(({ label }) => !(label in Object(values)))
@@ -7516,7 +7526,7 @@ async function subjectOfCall(call, bytes, settings) {
  */
 async function paymentOfCall(call, bytes, settings, account) {
   const { rule, params = call.params ?? call.request.params ?? {} } = call.match
-  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the order cannot be read; nothing was started')
+  const malformed = () => unreadable('order')
   const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
   if (!call.route && [order].flat().includes(undefined)) {
     warnOfRule(rule, settings.log, 'pays.order has returned undefined. If the order is in the path, which the framework has not ' +
@@ -7712,7 +7722,7 @@ async function findWithoutOrder({ client, id, options }, wait) {
     const record = await client.get(id.key, options).catch(error => { throw error.code === 'key_not_found' ? id.noOrder : error })
     if (record.state === 'expired') throw new OncedError('key_expired', 'the key was already used, and its response is no longer kept')
     const isSame = record.fingerprint === id.fingerprint ? !hasOtherTag(id, record.owner) : record.owner?.endsWith(id.tag)
-    if (!isSame) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+    if (!isSame) throw otherRequest()
     if (record.order_status === 'paid') throw alreadyPaid() // Its response is a placeholder.
     if (record.state === 'completed') return record
     if (record.state !== 'in_progress') throw Object.assign(outcomeUnknown(false), { status: 409 })
@@ -8377,9 +8387,9 @@ class Warnings {
     const { read } = new TextEncoder().encodeInto(subject, new Uint8Array(maxSubjectBytes))
     this.#current.set(kind + subject, { kind, subject: subject.slice(0, read) })
     this.#reportAfter(0)
-    const logged = loggedWarnings.get(this.#log) ?? new Set()
+    const logged = loggedWarnings.getOrInsert(this.#log, new Set())
     if (!logged.has(message)) this.#log.warn(`onced: ${message}`)
-    loggedWarnings.set(this.#log, logged.add(message))
+    logged.add(message)
   }
 
   /** @type {(kind: Warning['kind'], subject: string) => void} */
@@ -8389,8 +8399,7 @@ class Warnings {
 
   /** @type {(method: string, path: string) => void} */
   countUnmatched(method, path) {
-    const names = loggedRequests.get(this.#log) ?? new RequestNames()
-    loggedRequests.set(this.#log, names)
+    const names = loggedRequests.getOrInsertComputed(this.#log, () => new RequestNames())
     const { name, isNew } = names.name(method, path)
     this.#count(name, 1)
     if (!isNew) return
@@ -8475,7 +8484,7 @@ function namedPayments(rules) {
 
 /** @param {any} settings */
 function checkOptions({ account, client, nodes, token, clusterId, lookup, lookupName }) {
-  const [, flaw] = [
+  refuseFlaws([
     [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
     [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
     [lookup?.[registeredAs], 'the result of client.lookup is for once; give the middleware a function and a lookupName'],
@@ -8485,8 +8494,7 @@ function checkOptions({ account, client, nodes, token, clusterId, lookup, lookup
     [!account, "account is required. Set it to a function that returns the customer's ID, as in req => req.user?.id, or to " +
       "'shared' if all callers may get each other's responses. 'shared' still finds the keys that were stored without " +
       'this option. A function hides them, so switch to one only while no client is retrying'],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
 }
 
 /**
@@ -8500,15 +8508,15 @@ function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
   const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
+  /** @type {(option: string, advice: string) => Error} */
+  const useless = (option, advice) => new Error(`${option} would have no effect, because an earlier onced() already protects this request; ${advice}`)
   if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
-    return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
-      `move ${option} to the option routes of the earlier one, or leave this route out of it`)
+    return useless(option, `move ${option} to the option routes of the earlier one, or leave this route out of it`)
   }
   if (!lookup && !steps || outer.length === 0) return undefined
   if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
-  return new Error(`the option ${steps ? 'steps' : 'lookup'} would have no effect, because an earlier onced() already ` +
-    'protects this request; leave this route out of the earlier one')
+  return useless(`the option ${steps ? 'steps' : 'lookup'}`, 'leave this route out of the earlier one')
 }
 
 // ---- middleware.cjs -------------------------------------------------------------------------------------------------
@@ -8699,4 +8707,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.ae840461cbcc50b1')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.9e7972ff01005294')] ??= module.exports

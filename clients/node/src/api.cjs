@@ -114,4 +114,4 @@ function parseObject(bytes) {
 
 const titleCase = memoize(name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase()))
 
-module.exports = { accountOf, apiFields, bytesOf, checkKey, completion, customerOf, errorOf, flawOf, parseObject, tenantOf, titleCase }
+module.exports = { accountOf, apiFields, bytesOf, checkKey, completion, customerOf, errorOf, parseObject, tenantOf, titleCase }

@@ -69,6 +69,9 @@ const operationPending = isStopped => isStopped
   : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
 
 /** @type {() => OncedError} */
+const otherRequest = () => new OncedError('idempotency_conflict', 'the key was first used for a different request')
+
+/** @type {() => OncedError} */
 const alreadyPaid = () => new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
 
 /** @type {(code: unknown) => boolean} */
@@ -91,5 +94,5 @@ const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object
 
 module.exports = {
   NotExecuted, OncedError, afterPossibleEffect, alreadyPaid, codes, errorTimes, isGuardCode, isGuardRefusal, operationPending,
-  outcomeUnknown,
+  otherRequest, outcomeUnknown,
 }

@@ -21,7 +21,7 @@ function readOperationOptions(options, defaults) {
   const pays = [settings, ...Object.values(settings.routes ?? {})].some(rule => rule?.pays)
   if (!lookup && !steps && !pays) return settings
   const isTiny = typeof options?.timeout === 'number' && options.timeout < 1000 // Probably, seconds were meant.
-  const [, flaw] = [
+  refuseFlaws([
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
     [steps && mode && mode !== 'protect', `steps cannot be combined with mode: '${mode}', which lets duplicates run`],
@@ -31,8 +31,7 @@ function readOperationOptions(options, defaults) {
     [pays && onLapse === 'retry', "pays cannot be combined with onLapse: 'retry', which pays again without proof; remove onLapse"],
     [pays && !isExplicit, "pays requires timeout, the longest time that a charge can take, as in timeout: '30s'"],
     [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
   return settings
 }
 
@@ -70,4 +69,9 @@ function explainRefusal(error) {
   return unknown ? nodeTooOld(unknown[0]) : error
 }
 
-module.exports = { checkName, explainRefusal, nodeTooOld, readOperationOptions }
+/** @type {(flaws: [unknown, string][]) => void} throws the message of the first flaw that applies */
+function refuseFlaws(flaws) {
+  for (const [applies, message] of flaws) if (applies) throw new TypeError(`onced: ${message}`)
+}
+
+module.exports = { checkName, explainRefusal, nodeTooOld, readOperationOptions, refuseFlaws }

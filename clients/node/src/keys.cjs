@@ -84,8 +84,7 @@ function parseBody(req, bytes, maxOutputLength) {
   for (const { name, content, isFile } of fields) {
     if (isFile) continue
     const sent = kind === 'multipart' ? content : content.replace(/^[^=]*=?/, '')
-    if (!values.has(name)) values.set(name, [])
-    values.get(name).push(fromUTF8(kind === 'multipart' ? sent : percentDecoded(sent) ?? sent))
+    values.getOrInsert(name, []).push(fromUTF8(kind === 'multipart' ? sent : percentDecoded(sent) ?? sent))
   }
   return Object.fromEntries([...values].map(([name, list]) => [fromUTF8(name), list.length > 1 ? list : list[0]]))
 }

@@ -228,10 +228,7 @@ class MemoryClient extends Client {
 
   /** @type {(pays: PaymentField) => MemoryOrder} */
   #orderOf({ name, order: parts }) {
-    const id = JSON.stringify([name, parts])
-    const order = this.#orders.get(id) ?? { name, waiters: [] }
-    this.#orders.set(id, order)
-    return order
+    return this.#orders.getOrInsert(JSON.stringify([name, parts]), { name, waiters: [] })
   }
 
   /** @type {(order: MemoryOrder) => Entry[]} */

@@ -5,7 +5,7 @@ const { customerOf } = require('./api.cjs')
 const { Attempt, logCall } = require('./attempt.cjs')
 const { joinShutdown, registerResumes, servingFor } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
-const { checkName, readOperationOptions } = require('./features.cjs')
+const { checkName, readOperationOptions, refuseFlaws } = require('./features.cjs')
 const { refuseIfServerless } = require('./hosting.cjs')
 const { encodeInput } = require('./input.cjs')
 const { noteError } = require('./nesting.cjs')
@@ -27,15 +27,14 @@ const namedOptions = {
 /** @type {(options: any) => any} */
 function readNamedOptions(options) {
   const { timeout, labels, pays, scope, resumes } = readOptions(options ?? {}, namedOptions)
-  const [, flaw] = [
+  refuseFlaws([
     [!timeout, "a named operation requires timeout, the longest time that a step can take, as in timeout: '30s'"],
     [typeof scope !== 'string', 'scope must be a string'],
     [resumes !== undefined && typeof resumes !== 'boolean', 'resumes must be true or false'],
     [labels !== undefined && typeof labels !== 'function', 'labels must be a function of the input, as in cart => ({ order: cart.order })'],
     [isPlainObject(pays) && typeof pays.order !== 'function', 'pays.order must be a function of the input, as in cart => cart.order'],
     [typeof pays?.within === 'number' && pays.within < 1000, "pays.within is a number, which means milliseconds; add the unit, as in '15m'"],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
   const settings = readOperationOptions(options, { ...namedOptions, steps: true })
   nameGuards(readGuards(settings), () => undefined, 'because the operation has no route')
   const within = pays?.within === undefined ? undefined : `${milliseconds('within', pays.within)}ms`

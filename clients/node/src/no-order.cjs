@@ -1,7 +1,7 @@
 // Requests without a valid order, which their first attempt may have removed from the session.
 'use strict'
 
-const { OncedError, alreadyPaid, outcomeUnknown } = require('./errors.cjs')
+const { OncedError, alreadyPaid, otherRequest, outcomeUnknown } = require('./errors.cjs')
 const { sleep } = require('./limits.cjs')
 const { hasOtherTag } = require('./tags.cjs')
 
@@ -19,7 +19,7 @@ async function findWithoutOrder({ client, id, options }, wait) {
     const record = await client.get(id.key, options).catch(error => { throw error.code === 'key_not_found' ? id.noOrder : error })
     if (record.state === 'expired') throw new OncedError('key_expired', 'the key was already used, and its response is no longer kept')
     const isSame = record.fingerprint === id.fingerprint ? !hasOtherTag(id, record.owner) : record.owner?.endsWith(id.tag)
-    if (!isSame) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+    if (!isSame) throw otherRequest()
     if (record.order_status === 'paid') throw alreadyPaid() // Its response is a placeholder.
     if (record.state === 'completed') return record
     if (record.state !== 'in_progress') throw Object.assign(outcomeUnknown(false), { status: 409 })

@@ -3,7 +3,7 @@
 
 const { randomUUID } = require('node:crypto')
 const { completion } = require('./api.cjs')
-const { OncedError } = require('./errors.cjs')
+const { OncedError, otherRequest } = require('./errors.cjs')
 const { nodeTooOld } = require('./features.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
 const { shorten } = require('./marks.cjs')
@@ -66,7 +66,11 @@ class Operation {
     this.settings = settings
     this.id = id
     this.options = { account: id.account, scope: settings.scope } // of all calls
-    this.#owner = randomUUID() + id.tag
+    this.#changeOwner()
+  }
+
+  #changeOwner() {
+    this.#owner = randomUUID() + this.id.tag
   }
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
@@ -121,7 +125,7 @@ class Operation {
   async claim(wait, pays) {
     shutdown.begin(this)
     this.#ignoresGuards = true
-    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#changeOwner() // A reserve that fails can cancel its owner.
     this.#ending = processEnded
     if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
     return this.token > 0
@@ -213,7 +217,7 @@ class Operation {
       try {
         if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
           this.#ignoresGuards = true
-          this.#owner = randomUUID() + this.id.tag
+          this.#changeOwner()
           const granted = await this.#reserve(0, this.fields?.step && { pays: null }) // A payment that has run needs no permission.
           if (granted.replayed) return { other: granted }
         }
@@ -252,7 +256,7 @@ class Operation {
     const { settings, id: { payment } } = this
     if (!settings.lookup && !payment) return this.#reserve(wait)
     const call = (wait, fields) => {
-      this.#owner = randomUUID() + this.id.tag
+      this.#changeOwner()
       return this.#reserve(wait, fields)
     }
     // An answer needs the fingerprint that got its question, because a conflict would use it up.
@@ -285,7 +289,7 @@ class Operation {
       // If the fingerprints are equal, the values of a guard differ.
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
-      this.#owner = randomUUID() + id.tag
+      this.#changeOwner()
       return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
     }
     if (granted.question) return { ...granted, fingerprint }
@@ -321,7 +325,7 @@ class Operation {
    * @param {{ owner?: string }} [record]
    */
   #compareTags({ owner } = {}) {
-    if (hasOtherTag(this.id, owner)) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+    if (hasOtherTag(this.id, owner)) throw otherRequest()
   }
 
   async #renew(timeout) {

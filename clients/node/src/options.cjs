@@ -38,17 +38,19 @@ function readOptions(options = {}, defaults) {
   }
   for (const [name, value] of Object.entries(settings)) {
     if (value === undefined) continue // The option has no default.
+    const isFunction = typeof value === 'function'
+    const boolean = [typeof value === 'boolean', 'true or false']
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
       mode: [['protect', 'observe', 'emergency'].includes(value), '"protect", "observe", or "emergency"'],
-      account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
-      key: [typeof value === 'function', 'a function of the request'],
-      lookup: [typeof value === 'function', 'a function'],
-      declined: [typeof value === 'function', 'a function of the result'],
-      onUnknown: [typeof value === 'function', 'a function'],
-      steps: [typeof value === 'boolean', 'true or false'],
-      lookupByAccount: [typeof value === 'boolean', 'true or false'],
-      omitResponse: [typeof value === 'boolean', 'true or false'],
+      account: [!value || value === 'shared' || isFunction, 'a function of the request, or "shared"'],
+      key: [isFunction, 'a function of the request'],
+      lookup: [isFunction, 'a function'],
+      declined: [isFunction, 'a function of the result'],
+      onUnknown: [isFunction, 'a function'],
+      steps: boolean,
+      lookupByAccount: boolean,
+      omitResponse: boolean,
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],

@@ -6,7 +6,7 @@
 
 const { registerOrders } = require('./background.cjs')
 const { OncedError, alreadyPaid } = require('./errors.cjs')
-const { checkName } = require('./features.cjs')
+const { checkName, refuseFlaws } = require('./features.cjs')
 const { lookupTime } = require('./limits.cjs')
 const { maxQuestions } = require('./lookups.cjs')
 const { parseDuration } = require('./options.cjs')
@@ -31,14 +31,13 @@ function readPays(value, hasRequest, more = ['lookupName']) {
   if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
   const { order, lookup, proof = false, name = 'payment', ...others } = value
   const other = Object.keys(others).find(field => !more.includes(field))
-  const [, flaw] = [
+  refuseFlaws([
     [other !== undefined, `pays has no field ${other}; expected ${['order, lookup, proof, name', ...more].join(', ')}`],
     [hasRequest && typeof order !== 'function', 'pays.order must be a function of the request, as in req => req.params.order'],
     [!hasRequest && typeof order === 'function', "pays.order is a function; once expects the order itself, such as 'A-1042'"],
     [typeof lookup !== 'function', `pays.lookup must be a function of the order that returns one of ${orderStatuses.join(', ')}`],
     [typeof proof !== 'boolean', 'pays.proof must be true or false'],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
   const lookupName = others.lookupName === undefined ? undefined : checkName('pays.lookupName', others.lookupName)
   return { order, lookup, lookupName, proof, name: checkName('pays.name', name) }
 }

@@ -174,6 +174,9 @@ function matchPath(template, path) {
   return matches ? Object.fromEntries(parts.flatMap((part, i) => part[0] === ':' ? [[part.slice(1), values[i]]] : [])) : undefined
 }
 
+/** @type {(what: string) => OncedError} */
+const unreadable = what => new OncedError('invalid_request', `the body cannot be parsed, so the ${what} cannot be read; nothing was started`)
+
 /**
  * Returns the subject of a call that a rule applies to. Without a guard, nothing about its labels fails the request.
  * @param {any} call the result of adapt, with its match
@@ -192,8 +195,7 @@ async function subjectOfCall(call, bytes, settings) {
   }
   const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list its whole path in the option routes')
   const warn = (/** @type {string} */ mistake) => warnOfLabels(rule, settings.log, mistake)
-  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
-    `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
+  const malformed = () => unreadable(`label ${guardsOf(rule)[0]?.label}`)
   try {
     const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels?.(call.request, params) })
     const lacking = isPlainObject(values) && guardsOf(rule).find(({ label }) => !(label in Object(values)))
@@ -216,7 +218,7 @@ async function subjectOfCall(call, bytes, settings) {
  */
 async function paymentOfCall(call, bytes, settings, account) {
   const { rule, params = call.params ?? call.request.params ?? {} } = call.match
-  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the order cannot be read; nothing was started')
+  const malformed = () => unreadable('order')
   const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
   if (!call.route && [order].flat().includes(undefined)) {
     warnOfRule(rule, settings.log, 'pays.order has returned undefined. If the order is in the path, which the framework has not ' +

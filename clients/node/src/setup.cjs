@@ -3,7 +3,7 @@
 
 const { register } = require('./background.cjs')
 const { Client } = require('./client.cjs')
-const { readOperationOptions } = require('./features.cjs')
+const { readOperationOptions, refuseFlaws } = require('./features.cjs')
 const { functionScope } = require('./keys.cjs')
 const { callTimeout, navigationWait } = require('./limits.cjs')
 const { Lookup, foundResponse } = require('./lookups.cjs')
@@ -54,7 +54,7 @@ function namedPayments(rules) {
 
 /** @param {any} settings */
 function checkOptions({ account, client, nodes, token, clusterId, lookup, lookupName }) {
-  const [, flaw] = [
+  refuseFlaws([
     [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
     [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
     [lookup?.[registeredAs], 'the result of client.lookup is for once; give the middleware a function and a lookupName'],
@@ -64,8 +64,7 @@ function checkOptions({ account, client, nodes, token, clusterId, lookup, lookup
     [!account, "account is required. Set it to a function that returns the customer's ID, as in req => req.user?.id, or to " +
       "'shared' if all callers may get each other's responses. 'shared' still finds the keys that were stored without " +
       'this option. A function hides them, so switch to one only while no client is retrying'],
-  ].find(([applies]) => applies) ?? []
-  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  ])
 }
 
 /**
@@ -79,15 +78,15 @@ function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
   const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
+  /** @type {(option: string, advice: string) => Error} */
+  const useless = (option, advice) => new Error(`${option} would have no effect, because an earlier onced() already protects this request; ${advice}`)
   if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
-    return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
-      `move ${option} to the option routes of the earlier one, or leave this route out of it`)
+    return useless(option, `move ${option} to the option routes of the earlier one, or leave this route out of it`)
   }
   if (!lookup && !steps || outer.length === 0) return undefined
   if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
-  return new Error(`the option ${steps ? 'steps' : 'lookup'} would have no effect, because an earlier onced() already ` +
-    'protects this request; leave this route out of the earlier one')
+  return useless(`the option ${steps ? 'steps' : 'lookup'}`, 'leave this route out of the earlier one')
 }
 
 module.exports = { checkNesting, setUp }

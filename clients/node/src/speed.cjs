@@ -13,8 +13,7 @@ function memoize(compute) {
   return text => {
     if (text.length > 100) return compute(text)
     if (results.size > 500) results.clear()
-    if (!results.has(text)) results.set(text, compute(text))
-    return results.get(text)
+    return results.getOrInsertComputed(text, compute)
   }
 }
 

@@ -97,8 +97,7 @@ class Step extends Operation {
     const result = await super.record(ending) // It omits a body that the node refuses.
     const { onLapse, lookup, log = this.client.log } = this.settings
     if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
-      const names = loggedLosses.get(log) ?? new Set()
-      loggedLosses.set(log, names)
+      const names = loggedLosses.getOrInsert(log, new Set())
       addBounded(names, this.name)
       log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
         `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
@@ -184,9 +183,8 @@ class SteppedOperation extends Operation {
       return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
     }
     if (ending.outcome === 'executed' && this.skippedStep && !this.#hasLeftBranch) {
-      const { log = this.client.log } = this.settings
-      log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} has skipped the step ` +
-        `${JSON.stringify(this.skippedStep)}, which an earlier attempt began; if the step was renamed, it may have run twice`)
+      this.#warn(`has skipped the step ${JSON.stringify(this.skippedStep)}, which an earlier attempt began; ` +
+        'if the step was renamed, it may have run twice')
     }
     const task = {} // delays a shutdown until the second call, too
     shutdown.begin(task)
@@ -312,9 +310,13 @@ class SteppedOperation extends Operation {
 
   /** @param {Stop} stop */
   logStop({ reason, error, problem }) {
+    this.#warn(`is stopped, because ${reason}:`, error === problem ? String(problem.cause) : error)
+  }
+
+  /** @type {(text: string, ...details: unknown[]) => void} */
+  #warn(text, ...details) {
     const { log = this.client.log } = this.settings
-    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
-      error === problem ? String(problem.cause) : error)
+    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} ${text}`, ...details)
   }
 }
 

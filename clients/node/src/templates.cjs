@@ -66,8 +66,7 @@ function expressPrefix({ req, req: { route, app, baseUrl = '' }, next, middlewar
   // req.route remains set after its route. Nest wraps the middleware, but passes the function next of the route.
   const isInRoute = next !== req.next || route.stack?.some((/** @type {any} */ { handle }) => handle === middleware)
   if (!isInRoute || !app) return undefined
-  if (!mountPaths.has(route)) mountPaths.set(route, mountPathOf(app, route))
-  const prefix = mountPaths.get(route)
+  const prefix = mountPaths.getOrInsertComputed(route, () => mountPathOf(app, route))
   if (prefix === undefined) return undefined
   // A function can call a router, and an application remembers only its last mount path.
   const [declared, actual] = [prefix, baseUrl].map(path => segmentsOf(path.toLowerCase()))

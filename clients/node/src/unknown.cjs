@@ -20,7 +20,7 @@ function announceUnknown({ client, settings }, event, token) {
   const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
   if (announced.has(id)) return
   addBounded(announced, id)
-  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
+  Promise.try(onUnknown, event).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 module.exports = { announceUnknown }

@@ -45,9 +45,9 @@ class Warnings {
     const { read } = new TextEncoder().encodeInto(subject, new Uint8Array(maxSubjectBytes))
     this.#current.set(kind + subject, { kind, subject: subject.slice(0, read) })
     this.#reportAfter(0)
-    const logged = loggedWarnings.get(this.#log) ?? new Set()
+    const logged = loggedWarnings.getOrInsert(this.#log, new Set())
     if (!logged.has(message)) this.#log.warn(`onced: ${message}`)
-    loggedWarnings.set(this.#log, logged.add(message))
+    logged.add(message)
   }
 
   /** @type {(kind: Warning['kind'], subject: string) => void} */
@@ -57,8 +57,7 @@ class Warnings {
 
   /** @type {(method: string, path: string) => void} */
   countUnmatched(method, path) {
-    const names = loggedRequests.get(this.#log) ?? new RequestNames()
-    loggedRequests.set(this.#log, names)
+    const names = loggedRequests.getOrInsertComputed(this.#log, () => new RequestNames())
     const { name, isNew } = names.name(method, path)
     this.#count(name, 1)
     if (!isNew) return
