@@ -45,7 +45,7 @@ const { errorMonitor, setMaxListeners } = loadBuiltin('node:events')
 const { readFileSync } = loadBuiltin('node:fs')
 const { readFile } = loadBuiltin('node:fs/promises')
 const http = loadBuiltin('node:http')
-const { OutgoingMessage } = loadBuiltin('node:http')
+const { ServerResponse } = loadBuiltin('node:http')
 const https = loadBuiltin('node:https')
 const { Module, createRequire } = loadBuiltin('node:module')
 const net = loadBuiltin('node:net')
@@ -417,11 +417,10 @@ const titleCase = memoize(name => name.replace(/(^|-)[a-z]/g, letter => letter.t
 // context of the request that has started it, and it must not keep that context alive.
 
 // A resource inherits the stores of all AsyncLocalStorages, and this file can be loaded during a request. Node.js has no
-// function that leaves all of them, so their properties are cleared. These have one name before Node.js 24, and another
-// one since then.
+// function that leaves all of them, so the property that holds them is cleared.
 const emptyContext = new AsyncResource('onced')
 for (const symbol of Object.getOwnPropertySymbols(emptyContext)) {
-  if (['kResourceStore', 'context_frame'].includes(String(symbol.description))) Reflect.set(emptyContext, symbol, undefined)
+  if (symbol.description === 'context_frame') Reflect.set(emptyContext, symbol, undefined)
 }
 
 /** @type {<T>(work: () => T) => T} runs a function, and all that it starts, outside of any request */
@@ -731,16 +730,22 @@ const operationsOf = new WeakMap() // by server
  */
 function delayClose(server, operation) {
   if (!server) return
-  const operations = operationsOf.get(server) ?? new Set()
-  operation.stopped.then(() => operations.delete(operation))
+  const operations = operationsOf.getOrInsertComputed(server, () => {
+    const running = new Set()
+    beforeClose(server, () => running.size > 0 && Promise.all([...running].map(({ settings, stopped }) => within(settings.timeout, stopped))))
+    return running
+  })
   operations.add(operation)
-  if (operationsOf.has(server)) return
-  operationsOf.set(server, operations)
-  const { emit } = server
-  server.emit = function (event, ...args) {
-    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
-    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
-    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
+  operation.stopped.then(() => operations.delete(operation))
+}
+
+/** @type {(server: any, drain: () => Promise<unknown> | false) => void} The 'close' event waits for the promise, if there is one. */
+function beforeClose(server, drain) {
+  const emit = server.emit.bind(server)
+  server.emit = (event, ...args) => {
+    const drained = event === 'close' && drain()
+    if (!drained) return emit(event, ...args)
+    drained.then(() => process.nextTick(emit, event, ...args))
     return true
   }
 }
@@ -856,13 +861,7 @@ function delayServers(drain) {
   seesServers = true
   shutdown.onHandledSignal?.(() => {
     for (const server of new Set([...seenServers, .../** @type {any} */ (process)._getActiveHandles?.() ?? []])) {
-      if (!(server instanceof net.Server)) continue
-      const emit = server.emit.bind(server)
-      server.emit = (/** @type {string} */ event, /** @type {unknown[]} */ ...args) => {
-        if (event !== 'close') return emit(event, ...args)
-        drain().then(() => process.nextTick(emit, event, ...args))
-        return true
-      }
+      if (server instanceof net.Server) beforeClose(server, drain)
     }
   })
 }
@@ -946,7 +945,7 @@ function startPoller(poller, polling) {
   // Each function would get the keys of the other one. The rivals share one function, so they are replaced together.
   if (rivals.length > 0 && !rivals.some(other => isRerun(other.origin, origin))) {
     throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
-      'give each function its own name, close the first one, or keep it in globalThis if Next.js copies its module')
+      'give each function its own name, or close the first one; in Next.js, register it once, in globalThis')
   }
   const replaced = rivals.length > 0 || origin.isNext ? rivals : namesakes.filter(other => isRerun(other.origin, origin))
   const controller = new AbortController()
@@ -1669,7 +1668,7 @@ function headersOf({ headers, url }) {
   headers = new Headers(headers)
   headers.delete('content-encoding')
   headers.delete('content-length')
-  if (headers.get('onced-outcome') === 'not-executed') headers.delete('onced-outcome')
+  if (/not-executed|declined/.test(`${headers.get('onced-outcome')}`)) headers.delete('onced-outcome')
   return headers
 }
 
@@ -2161,7 +2160,7 @@ async function readBody(req, { maxRequest: max, mode }) {
   let bytes
   if (isUnread(req)) bytes = unread.get(req) // The middleware is used twice.
   else if (req.readableDidRead || req.readableEnded) return undefined
-  else if (!(req.headers['content-length'] > max)) bytes = await (req.readAhead?.(max) ?? readAhead(req, max, mode === 'observe'))
+  else if (!(req.headers['content-length'] > max)) bytes = await (req.readAhead ?? readAhead)(req, max, mode === 'observe')
   if (bytes?.length <= max) {
     unread.set(req, bytes)
     return bytes
@@ -2356,7 +2355,7 @@ async function decodeFor(req, lines, body) {
 /** Returns the headers that a replay includes. */
 function replayable(headers, { keepHeaders }) {
   const keep = keepHeaders.map(name => name.toLowerCase())
-  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date'] // Next.js repeats its cookies.
+  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date'] // Next.js copies cookies into the second.
   return omit(endToEnd(headers), personal.filter(name => !keep.includes(name)))
 }
 
@@ -2518,9 +2517,9 @@ function failedResponse(error, frame) {
   if (failure?.frame !== frame) throw error
   const { response, response: { status, statusText } } = failure
   noteStatus(status)
-  if (response.headers.get('onced-outcome') !== 'not-executed') return response
+  if (!response.url && response.headers.get('onced-outcome') !== 'not-executed') return response
   const headers = new Headers(headersOf(response))
-  headers.delete('onced-outcome')
+  if (!response.url) headers.delete('onced-outcome')
   return new Response(response.bodyUsed ? null : response.body, { status, statusText, headers })
 }
 
@@ -2753,7 +2752,7 @@ const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []
 /** @type {(call: any) => import('node:net').Server | undefined} */
 const serverOf = call => call.server ?? call.req.socket?.server
 
-/** @type {(call: any, operation: Operation) => void} A standard Request names no server, so all of them wait. */
+/** @type {(call: any, operation: Operation) => void} A standard Request names no server, so every server waits for the operation. */
 function delayShutdown(call, operation) {
   if (!call.isStandard) return delayClose(serverOf(call), operation)
   joinShutdown()
@@ -3282,20 +3281,20 @@ function limitTime(operation, timeout) {
 /** The digest of the errors of Next.js, for redirect and for functions such as notFound. */
 const nextDigest = /^NEXT_(?:REDIRECT;\w+;(?<location>.*)|HTTP_ERROR_FALLBACK);(?<status>\d+);?$/s
 
-/** @type {(thrown: any) => Response | undefined} SvelteKit throws a redirect as a status and a location. */
+/** @type {(thrown: any) => Response | undefined} */
 function thrownResponse(thrown) {
   if (isResponse(thrown)) return thrown
-  const { status, location } = thrown?.location ? thrown : nextDigest.exec(thrown?.digest)?.groups ?? {}
-  if (!(status >= 300 && status < 500)) return undefined
-  return new Response(null, { status, headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) } })
+  const isOfSvelteKit = thrown?.constructor?.name === 'Redirect'
+  const { status, location } = isOfSvelteKit ? thrown : nextDigest.exec(thrown?.digest)?.groups ?? {}
+  return status && new Response(null, { status, headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) } })
 }
 
-/** @type {(response?: Response) => boolean} That of another service says nothing about the caller's work. */
-const isOwnRedirect = response => response?.status.toString()[0] === '3' && !response.url
+/** @type {(response?: Response) => boolean} reports whether a response is a redirect that was not fetched, and reports no outcome */
+const isOwnRedirect = response => response?.status.toString()[0] === '3' && !response.url && !response.headers.has('onced-outcome')
 
 /** ThrownRedirect is the result of a function that has thrown a redirect. Each call of once throws it again. */
 class ThrownRedirect {
-  /** @param {any} thrown is thrown unless it is a redirect that can be rebuilt from a Response or a digest */
+  /** @param {any} thrown is thrown again unless it is a redirect. That of SvelteKit cannot be rebuilt for a later call. */
   constructor(thrown) {
     if (!isOwnRedirect(thrownResponse(thrown)) || thrown.location) throw thrown
     this.value = thrown.digest ?? thrown
@@ -3331,15 +3330,16 @@ const asStored = (value, response) => response.body_omitted ? value : resultOf(/
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
-  if (value instanceof ThrownRedirect) { // The function declined does not expect it.
+  if (value instanceof ThrownRedirect) { // The option declined is not called for a redirect.
     const response = await encodeResult(value.value, /** @type {any} */ ({ client, settings: {} }))
     response.headers['onced-thrown'] = 'redirect'
     return response
   }
-  if (isResponse(value)) await keepBody(value)
+  if (!isResponse(value)) return withMark(responseOf(value), declined && await markOfResult(declined, value, log))
+  await keepBody(value)
   const response = responseOf(value)
-  if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
-  return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
+  if (!value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
+  return withMark(response, declined && await markOfResult(declined, asStored(value, response), log))
 }
 
 /**
@@ -4740,6 +4740,7 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
+  #isOwn = (_, index) => !this.#binding.isForeign(index)
   #outage
   #batches = new Batches(
     () => this.#binding.enforcedAt(this.#current),
@@ -4758,9 +4759,8 @@ class Client {
     const { nodes, token, clusterId, log, timeout, onUnknown } = readOptions(options, clientOptions)
     this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
     this.token = token ?? process.env.ONCED_TOKEN
-    this.log = log
     this.realm = String(this.nodes.map(({ host, port }) => `${host}:${port}`).sort())
-    Object.assign(this, { timeout, onUnknown })
+    Object.assign(this, { log, timeout, onUnknown })
     const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
     this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
     this.#outage = new Outage(this.#binding)
@@ -4883,7 +4883,7 @@ class Client {
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
   lastRequests(key, call, body, options) {
-    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+    return this.requests(key, call, body, options).filter(this.#isOwn)
   }
 
   /**
@@ -4892,7 +4892,7 @@ class Client {
    * @returns {object[]}
    */
   reportRequests(observed) {
-    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
+    return this.#requestsTo('/v1/reports', { observed }).filter(this.#isOwn)
   }
 
   /**
@@ -6160,7 +6160,7 @@ function watchFastify({ request, reply }, watch) {
 const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
-  Hono: 'add the middleware to the routes of the application',
+  Hono: 'add the middleware to its routes, wrap no function named fetch',
   Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12',
 }
@@ -6784,16 +6784,13 @@ function hideDisconnect(req, res, isHidden) {
 //
 // Presents a standard Request to the middleware as a request of node:http.
 
-/** The property of a Request with its stand-in, by whose identity nested middlewares recognize it. */
-const standIn = Symbol()
-
 /** @type {(request: Request, members: any) => void} It keeps the object, because frameworks add their own members. */
 function override(request, members) {
   for (const name in members) Object.defineProperty(request, name, { configurable: true, value: members[name] })
 }
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @param {{ arrayBuffer(): Promise<ArrayBuffer> }} reader of the body, which a framework can have cached
  * @returns {any}
  */
@@ -6801,18 +6798,19 @@ function incomingOf(request, reader = request) {
   const { method, url, signal } = request
   const headers = Object.fromEntries(request.headers)
   headers['accept-encoding'] = '' // A replay must be decompressed, because Next.js removes its Content-Encoding.
-  return request[standIn] ??= {
+  return {
     method, url, signal, headers,
     rawHeaders: Object.entries(headers).flat(),
-    socket: { readableEnded: true }, // Only the client closes it.
-    /** @type {(this: any, max: number) => Promise<Buffer | undefined>} */
-    async readAhead(max) {
-      const isBounded = headers['content-length'] || request.bodyUsed
-      const bytes = await (isBounded ? reader.arrayBuffer().then(Buffer.from) : readCopy(request.clone().body, max)).finally(() => {
+    socket: { readableEnded: true }, // A close counts as the client's disconnect.
+    /** @type {(req: any, max: number, keepsOriginal: boolean) => Promise<Buffer | undefined>} replaces that of request.cjs */
+    async readAhead(req, max, keepsOriginal) {
+      const needsCopy = keepsOriginal || !headers['content-length'] // A copy is slower, but can stop at the limit.
+      const reading = needsCopy && !request.bodyUsed ? readCopy(request.clone().body, max) : reader.arrayBuffer().then(Buffer.from)
+      const bytes = await reading.finally(() => {
         if (signal.aborted) throw incompleteBody() // After a disconnect, Next.js passes an empty body.
       })
       if (bytes) keepReadable(request, bytes)
-      this.readableLength = bytes?.length
+      req.readableLength = bytes?.length
       return bytes
     },
   }
@@ -6862,28 +6860,23 @@ function showReservation(request, { key, signal }) {
 
 const sendTime = 500 // for the framework to send the last response before a signal ends the process
 
-class Outgoing extends OutgoingMessage {
+class Outgoing extends ServerResponse {
   /** @type {PromiseWithResolvers<Response>} */
   result = Promise.withResolvers()
   /** @type {PassThrough | undefined} the body, if it is sent before its end */
   #stream
-
-  /** @param {AbortSignal} signal aborts when the client disconnects */
-  constructor(signal) {
-    super()
-    this.signal = signal
-  }
+  #isLate = shutdown.isStopping() // Refusals must not prolong a shutdown.
 
   /** @param {number} status */
   writeHead(status) {
-    this.status = status
+    this.status = Math.min(status, 599) // A fetched Response can have one that its constructor refuses.
   }
 
   flushHeaders() {
     this.#stream = new PassThrough().on('drain', () => this.emit('drain'))
     this.#respond(Readable.toWeb(this.#stream))
     // A framework need not cancel the body of a client that has left.
-    finished(this.#stream, { signal: this.signal }, () => this.#close())
+    finished(this.#stream, { signal: this.req.signal }, () => this.#close())
   }
 
   /** @type {(chunk: Uint8Array) => any} */
@@ -6897,7 +6890,7 @@ class Outgoing extends OutgoingMessage {
     else this.#respond(body?.length ? body : null)
     this.destroyed = true // so that the middleware does not wait until it is sent
     this.emit('finish')
-    if (!shutdown.isStopping()) return
+    if (this.#isLate || !shutdown.isStopping()) return
     shutdown.begin(this)
     setTimeout(shutdown.end, sendTime, this)
   }
@@ -6942,9 +6935,11 @@ const failure = cause => new Error(`onced: the outcome is unknown after ${cause}
 /** @type {(handler: Function, serve: Serve) => (...args: any[]) => Promise<Response>} */
 const wrap = (handler, serve) => async (...args) => {
   const [request, context] = args
-  return exchange(request, { request, context, params: await context?.params }, serve, watch => {
-    // This is the method of an application, which has already turned the errors of its handlers into responses.
-    if (handler.name === 'fetch') watch?.miss('Hono')
+  if (!request?.clone) throw new TypeError('onced: a wrapped handler takes a Request first')
+  const call = { request, args, req: incomingOf(request), params: await context?.params }
+  return exchange(request, call, serve, watch => {
+    // An application has such a method, which turns the errors of its handlers into responses.
+    if (/\bfetch$/.test(handler.name)) watch?.miss('Hono')
     return handler(...args)
   })
 }
@@ -6958,8 +6953,7 @@ const wrap = (handler, serve) => async (...args) => {
  * @returns {Promise<Response>}
  */
 async function exchange(request, call, serve, handler) {
-  const req = incomingOf(request, call.reader)
-  const res = new Outgoing(req.signal)
+  const res = new Outgoing(call.req)
   const { promise, resolve, reject } = res.result
   /** @param {Watch} [watch] */
   const next = async watch => {
@@ -6967,7 +6961,7 @@ async function exchange(request, call, serve, handler) {
     return watch ? relay(watch, handler) : resolve(handler())
   }
   if (call.earlier) res.setHeaders(call.earlier)
-  serve(Object.assign(call, { isStandard: true, req, res, next, parsed: {}, headers: res.getHeaders() })).catch(reject)
+  serve(Object.assign(call, { isStandard: true, res, next, parsed: {}, headers: res.getHeaders() })).catch(reject)
   const response = await promise
   if (call.failure && response.status === 500) throw call.failure // so that the framework reports it
   return response
@@ -6975,19 +6969,19 @@ async function exchange(request, call, serve, handler) {
 
 /** @type {(watch: any, handler: Handler) => Promise<void>} runs a handler, and writes its response */
 async function relay(watch, handler) {
-  const { call, call: { res } } = watch
+  const { res } = watch.call
   /** @type {any} */
   let response, isResult
   try {
     response = await handler(watch)
     if (response.url) watch.fail(response) // The status of another service can follow an effect.
-    isResult = response.cookies && isOwnRedirect(response) // The default of NextResponse.redirect would release the key.
+    isResult = response.cookies && isOwnRedirect(response) // NextResponse.redirect uses 307, which would release the key.
   } catch (error) {
     if (!watch.frame) res.result.reject(error) // An observed request ends as without the middleware.
-    response = thrownResponse(error)
+    response = thrownResponse(error)?.clone() // The framework can get the original.
     isResult = isOwnRedirect(response)
     if (!isResult) watch.fail(error)
-    if (!response) call.failure = failure(error)
+    if (!response) watch.call.failure = failure(error)
     response ??= new Response(null, { status: 500 })
   }
   try {
@@ -7009,35 +7003,27 @@ async function relay(watch, handler) {
 //
 // The middleware in Hono.
 
-/** @type {PropertyDescriptor & ThisType<any>} notes each function that Hono enters, and each one to which it returns */
-const routeIndex = {
-  get() {
-    return this.oncedVisits.at(-1)
-  },
-  set(index) {
-    this.oncedVisits.push(index)
-  },
-}
-
 /** @type {(c: any, next: () => Promise<void>, serve: import('./wrapper.cjs').Serve) => Promise<void>} */
 async function serveHono(c, next, serve) {
   const { req } = c
   if (isSafe(req)) return next()
-  // These are the matchedRoutes of hono/route, which the client cannot import. Each function has its own entry.
   const [matchResult] = Object.getOwnPropertySymbols(Object.getPrototypeOf(req))
-  /** @type {(index: number) => { method?: string, path?: string }} */
-  const routeAt = index => req[matchResult]?.[0][index]?.[0][1] ?? {}
-  const call = { framework: 'hono', request: c, reader: req, params: req.param(), route: routeAt(req.routeIndex).path, earlier: c.body().headers }
+  const call = {
+    framework: 'hono',
+    request: c,
+    req: c.oncedRequest ??= incomingOf(req.raw, req), // Nested middlewares recognize a request by this object.
+    params: req.param(),
+    route: req[matchResult]?.[0][req.routeIndex][0][1].path, // as routePath of hono/route, which the client cannot import
+    earlier: c.body().headers,
+  }
   const response = await exchange(req.raw, call, serve, async watch => {
-    req.oncedVisits ??= [req.routeIndex]
-    Object.defineProperty(req, 'routeIndex', routeIndex)
     c.set('onced', c.onced)
     await next()
     if (!c.finalized) throw new Error('no response')
-    // The deepest function is a check if its route has a further one.
-    const deepest = Math.max(...req.oncedVisits)
-    const [last, further] = [deepest, deepest + 1].map(routeAt)
-    if (c.error) watch?.fail(c.error, () => Boolean(last.path) && last.path === further.path && last.method === further.method)
+    if (watch && c.error) { // Hono does not say which function has thrown it, so it can follow an effect.
+      watch.fail(c.error)
+      watch.isCutOff ||= c.error.status >= 500 // as after a timeout, whatever status the error handler has chosen
+    }
     return c.res
   })
   c.res = undefined // Otherwise, Hono would add the headers of the handler's response.
@@ -7060,7 +7046,8 @@ const functionScope = 'key:function'
  */
 async function keyFromFunction(call, bytes, settings) {
   const malformed = () => new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
-  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request, call.context) })
+  const read = () => settings.key(...call.args ?? [call.request])
+  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read })
   if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
   if (!needsKey(call, settings)) return undefined
   const detail = 'the request lacks the ID that this service uses as its idempotency key'
@@ -7333,7 +7320,7 @@ function pathOfLayer({ rawPath, slash, regexp, keys }) {
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
+/** @typedef {{ rule: Rule, params: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -7377,7 +7364,7 @@ function matchRule(call, rules, hasKey) {
   const paths = listed.length > 0 ? pathsOf(call) : []
   const match = matchRoute(call, listed, paths) ?? (hasKey ? matchVariant(call, listed, paths) : undefined)
   const rule = rules.find(({ template }) => !template)
-  return match ?? (rule && { rule })
+  return match ?? (rule && { rule, params: call.params ?? call.request.params ?? {} })
 }
 
 /**
@@ -7493,7 +7480,7 @@ const unreadable = what => new OncedError('invalid_request', `the body cannot be
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, relativePath, params = call.params ?? call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, relativePath, params } = /** @type {Match} */ (call.match)
   checkRelative(call)
   const route = () => {
     if (relativePath) return undefined // A router with another prefix can have the same template.
@@ -7525,7 +7512,7 @@ async function subjectOfCall(call, bytes, settings) {
  * @returns {Promise<{ payment?: Payment, noOrder?: unknown }>}
  */
 async function paymentOfCall(call, bytes, settings, account) {
-  const { rule, params = call.params ?? call.request.params ?? {} } = call.match
+  const { rule, params } = call.match
   const malformed = () => unreadable('order')
   const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
   if (!call.route && [order].flat().includes(undefined)) {
@@ -7564,7 +7551,7 @@ async function identify(call, settings) {
   }
   if (call.isStandard) await readBody(req, settings) // so that the function account can read it, too
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
-  const findAccount = () => settings.account && settings.account(call.request, call.context)
+  const findAccount = () => settings.account && settings.account(...call.args ?? [call.request])
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
@@ -7593,7 +7580,7 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
-    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings),
+    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings.maxRequest),
     route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
   }
@@ -7602,12 +7589,12 @@ async function identify(call, settings) {
 /**
  * Returns the fingerprint that a request has in Express after a parser, which turns 10.0 into 10, and a form into an object.
  * A service can have such records from before its move. A parser loses files and the last digits of long numbers.
- * @type {(req: http.IncomingMessage, bytes: Buffer, settings: { maxRequest: number }) => string | undefined}
+ * @type {(req: http.IncomingMessage, bytes: Buffer, max: number) => string | undefined}
  */
-function parsedFingerprint(req, bytes, { maxRequest }) {
+function parsedFingerprint(req, bytes, max) {
   if (boundaryOf(req) || /[\d.]{16}/.test(bytes)) return undefined
   try {
-    return fingerprintOf(req, req.url, parseBody(req, bytes, maxRequest))
+    return fingerprintOf(req, req.url, parseBody(req, bytes, max))
   } catch {
     return undefined // A parser would have refused it.
   }
@@ -8545,7 +8532,7 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     if (typeof (next ?? response) !== 'function') {
-      throw new TypeError('onced: this is a middleware; for a handler that takes a Request, use its method wrap')
+      throw new TypeError('onced: for a handler that takes a Request, use the method wrap')
     }
     if (request.newResponse) return serveHono(request, response, serve)
     const call = adapt(request, response, next)
@@ -8561,9 +8548,11 @@ function onced(options) {
     unmatched.note(call)
     checkGetRoute(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
-    const isInner = !settings.key && call.request.onced
-    const applies = appliesTo(call, settings) && !isInner
-    if (!applies) return isInner ? passInner(call, settings) : pass(call)
+    // A wrapper that gets a Request again is not nested, because that is a retry.
+    const isInner = !settings.key && !call.args && call.request.onced
+    if (isInner) return passInner(call, settings)
+    const mayHaveKey = settings.key || expectsKey(call, settings)
+    if (isSafe(call.req) || !mayHaveKey) return pass(call)
     if (!call.isStandard) [call.req, call.res].forEach(expectNewProperties)
     return handle(call)
   }
@@ -8580,29 +8569,17 @@ async function passInner(call, settings) {
     warnOfLabels(call.match.rule, settings.log, 'an earlier onced() already protects this request; move them to its option routes')
   }
   if (!error) return call.next()
-  const response = refusal(error, call.req, settings.log)
-  answer(call, { ...response, headers: { ...response.headers, 'onced-outcome': 'not-executed' } })
+  answer(call, withMark(refusal(error, call.req, settings.log), 'not-executed'))
 }
 
-/**
- * Reports whether a request needs a key, or can have one.
- * @param {{ req: http.IncomingMessage }} call
- * @param {{ optional: boolean, key?: Function }} settings
- * @returns {boolean}
- */
-function appliesTo(call, settings) {
-  if (isSafe(call.req)) return false
-  return Boolean(settings.key) || expectsKey(call, settings)
-}
-
-/** @type {typeof appliesTo} reports whether a request needs a key, or has one in its header */
+/** @type {(call: any, settings: { optional: boolean }) => boolean} reports whether a request needs a key, or has one in its header */
 const expectsKey = (call, settings) => needsKey(call, settings) || headerLines(call.req, 'idempotency-key').length > 0
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
 function refuseSecondPays(call, log) {
   const detail = 'both the gateway and the middleware have pays for this request; remove it from one of them'
   log.error(`onced: ${detail}`)
-  answer(call, problem(new OncedError('unavailable', detail), call.req, { 'onced-outcome': 'not-executed' }))
+  answer(call, withMark(problem(new OncedError('unavailable', detail), call.req), 'not-executed'))
 }
 
 async function protect(call, client, settings) {
@@ -8707,4 +8684,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.9e7972ff01005294')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.e0e55c1a174ce90d')] ??= module.exports

@@ -251,7 +251,7 @@ export interface ClientOptions {
 
 /**
  * `Request` is the request of Express or Fastify, the context of Koa or Hono, or the first argument of a wrapped handler.
- * `account` and `key` also get the second argument of a wrapped handler.
+ * `account` and `key` get all arguments of a wrapped handler.
  */
 export interface MiddlewareOptions<Request = any>
   extends OperationOptions, RecoveryOptions<FoundResponse>, RouteOptions<Request>, Omit<ClientOptions, 'timeout'> {
@@ -274,7 +274,7 @@ export interface MiddlewareOptions<Request = any>
    * the role `gateway`. If the function returns nothing, the request gets a 401. With `"shared"`, a client that knows the
    * key of another one, and sends the same request, gets its response.
    */
-  account: 'shared' | ((request: Request, context: any) => Account | null | undefined | Promise<Account | null | undefined>)
+  account: 'shared' | ((request: Request, ...rest: any[]) => Account | null | undefined | Promise<Account | null | undefined>)
   /**
    * Returns the ID of a request's operation, such as a form field or the ID of a webhook's event. It replaces the header
    * `Idempotency-Key`. If no body parser has run, the request's `body` is its JSON, the text fields of its form, or a
@@ -282,7 +282,7 @@ export interface MiddlewareOptions<Request = any>
    * Nothing or `""` means that the request has no key. Any value other than a string
    * or an exact integer is refused. These keys have their own scope, which ends with `key:function`.
    */
-  key?: (request: Request, context: any) => KeyID | null | undefined | Promise<KeyID | null | undefined>
+  key?: (request: Request, ...rest: any[]) => KeyID | null | undefined | Promise<KeyID | null | undefined>
   /**
    * With `"observe"`, every request passes as it would without the middleware, even if the cluster is down. The first
    * one with each key is recorded, and the cluster counts the duplicates. `"emergency"` is the same, except that a request
@@ -322,7 +322,8 @@ export type Middleware = (request: any, response: any, next?: any) => any
 export function onced<Request = any>(options: MiddlewareOptions<Request>): Middleware & {
   /**
    * Protects a handler from `Request` to `Response`, as in Next.js. Its further arguments pass through. A thrown redirect
-   * is a result. An error makes the outcome unknown, and is thrown as the `cause` of another one.
+   * is a result, and so can a thrown `Response` or `notFound()` be. After any other error, the outcome is unknown, and the
+   * wrapper throws an error with that `cause`.
    */
   wrap<In extends globalThis.Request = globalThis.Request, Rest extends unknown[] = []>(
     handler: (request: In, ...rest: Rest) => Response | Promise<Response>,
@@ -572,5 +573,12 @@ declare global {
   interface Request {
     /** Set while a handler runs that `wrap` protects. */
     onced?: OperationReservation
+  }
+}
+
+declare module 'hono' {
+  interface ContextVariableMap {
+    /** Set while a protected handler runs. */
+    onced: OperationReservation
   }
 }

@@ -87,7 +87,7 @@ function startPoller(poller, polling) {
   // Each function would get the keys of the other one. The rivals share one function, so they are replaced together.
   if (rivals.length > 0 && !rivals.some(other => isRerun(other.origin, origin))) {
     throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
-      'give each function its own name, close the first one, or keep it in globalThis if Next.js copies its module')
+      'give each function its own name, or close the first one; in Next.js, register it once, in globalThis')
   }
   const replaced = rivals.length > 0 || origin.isNext ? rivals : namesakes.filter(other => isRerun(other.origin, origin))
   const controller = new AbortController()

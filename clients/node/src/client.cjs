@@ -38,6 +38,7 @@ class Client {
   #searching = false // for the leader
   #cancels = new Set()
   #binding
+  #isOwn = (_, index) => !this.#binding.isForeign(index)
   #outage
   #batches = new Batches(
     () => this.#binding.enforcedAt(this.#current),
@@ -56,9 +57,8 @@ class Client {
     const { nodes, token, clusterId, log, timeout, onUnknown } = readOptions(options, clientOptions)
     this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
     this.token = token ?? process.env.ONCED_TOKEN
-    this.log = log
     this.realm = String(this.nodes.map(({ host, port }) => `${host}:${port}`).sort())
-    Object.assign(this, { timeout, onUnknown })
+    Object.assign(this, { log, timeout, onUnknown })
     const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
     this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
     this.#outage = new Outage(this.#binding)
@@ -181,7 +181,7 @@ class Client {
 
   /** Like requests, for a process that exits and cannot check the nodes anymore. */
   lastRequests(key, call, body, options) {
-    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+    return this.requests(key, call, body, options).filter(this.#isOwn)
   }
 
   /**
@@ -190,7 +190,7 @@ class Client {
    * @returns {object[]}
    */
   reportRequests(observed) {
-    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
+    return this.#requestsTo('/v1/reports', { observed }).filter(this.#isOwn)
   }
 
   /**

@@ -5,11 +5,10 @@
 const { AsyncResource } = require('node:async_hooks')
 
 // A resource inherits the stores of all AsyncLocalStorages, and this file can be loaded during a request. Node.js has no
-// function that leaves all of them, so their properties are cleared. These have one name before Node.js 24, and another
-// one since then.
+// function that leaves all of them, so the property that holds them is cleared.
 const emptyContext = new AsyncResource('onced')
 for (const symbol of Object.getOwnPropertySymbols(emptyContext)) {
-  if (['kResourceStore', 'context_frame'].includes(String(symbol.description))) Reflect.set(emptyContext, symbol, undefined)
+  if (symbol.description === 'context_frame') Reflect.set(emptyContext, symbol, undefined)
 }
 
 /** @type {<T>(work: () => T) => T} runs a function, and all that it starts, outside of any request */

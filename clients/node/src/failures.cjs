@@ -52,9 +52,9 @@ function failedResponse(error, frame) {
   if (failure?.frame !== frame) throw error
   const { response, response: { status, statusText } } = failure
   noteStatus(status)
-  if (response.headers.get('onced-outcome') !== 'not-executed') return response
+  if (!response.url && response.headers.get('onced-outcome') !== 'not-executed') return response
   const headers = new Headers(headersOf(response))
-  headers.delete('onced-outcome')
+  if (!response.url) headers.delete('onced-outcome')
   return new Response(response.bodyUsed ? null : response.body, { status, statusText, headers })
 }
 

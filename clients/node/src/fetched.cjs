@@ -44,7 +44,7 @@ function headersOf({ headers, url }) {
   headers = new Headers(headers)
   headers.delete('content-encoding')
   headers.delete('content-length')
-  if (headers.get('onced-outcome') === 'not-executed') headers.delete('onced-outcome')
+  if (/not-executed|declined/.test(`${headers.get('onced-outcome')}`)) headers.delete('onced-outcome')
   return headers
 }
 

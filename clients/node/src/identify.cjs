@@ -24,7 +24,7 @@ async function identify(call, settings) {
   }
   if (call.isStandard) await readBody(req, settings) // so that the function account can read it, too
   const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
-  const findAccount = () => settings.account && settings.account(call.request, call.context)
+  const findAccount = () => settings.account && settings.account(...call.args ?? [call.request])
   let account = mayPass ? undefined : requireAccount(await findAccount(), settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
@@ -53,7 +53,7 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
-    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings),
+    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings.maxRequest),
     route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
   }
@@ -62,12 +62,12 @@ async function identify(call, settings) {
 /**
  * Returns the fingerprint that a request has in Express after a parser, which turns 10.0 into 10, and a form into an object.
  * A service can have such records from before its move. A parser loses files and the last digits of long numbers.
- * @type {(req: http.IncomingMessage, bytes: Buffer, settings: { maxRequest: number }) => string | undefined}
+ * @type {(req: http.IncomingMessage, bytes: Buffer, max: number) => string | undefined}
  */
-function parsedFingerprint(req, bytes, { maxRequest }) {
+function parsedFingerprint(req, bytes, max) {
   if (boundaryOf(req) || /[\d.]{16}/.test(bytes)) return undefined
   try {
-    return fingerprintOf(req, req.url, parseBody(req, bytes, maxRequest))
+    return fingerprintOf(req, req.url, parseBody(req, bytes, max))
   } catch {
     return undefined // A parser would have refused it.
   }

@@ -4,16 +4,13 @@
 const { readUpTo } = require('./fetched.cjs')
 const { incompleteBody } = require('./request.cjs')
 
-/** The property of a Request with its stand-in, by whose identity nested middlewares recognize it. */
-const standIn = Symbol()
-
 /** @type {(request: Request, members: any) => void} It keeps the object, because frameworks add their own members. */
 function override(request, members) {
   for (const name in members) Object.defineProperty(request, name, { configurable: true, value: members[name] })
 }
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @param {{ arrayBuffer(): Promise<ArrayBuffer> }} reader of the body, which a framework can have cached
  * @returns {any}
  */
@@ -21,18 +18,19 @@ function incomingOf(request, reader = request) {
   const { method, url, signal } = request
   const headers = Object.fromEntries(request.headers)
   headers['accept-encoding'] = '' // A replay must be decompressed, because Next.js removes its Content-Encoding.
-  return request[standIn] ??= {
+  return {
     method, url, signal, headers,
     rawHeaders: Object.entries(headers).flat(),
-    socket: { readableEnded: true }, // Only the client closes it.
-    /** @type {(this: any, max: number) => Promise<Buffer | undefined>} */
-    async readAhead(max) {
-      const isBounded = headers['content-length'] || request.bodyUsed
-      const bytes = await (isBounded ? reader.arrayBuffer().then(Buffer.from) : readCopy(request.clone().body, max)).finally(() => {
+    socket: { readableEnded: true }, // A close counts as the client's disconnect.
+    /** @type {(req: any, max: number, keepsOriginal: boolean) => Promise<Buffer | undefined>} replaces that of request.cjs */
+    async readAhead(req, max, keepsOriginal) {
+      const needsCopy = keepsOriginal || !headers['content-length'] // A copy is slower, but can stop at the limit.
+      const reading = needsCopy && !request.bodyUsed ? readCopy(request.clone().body, max) : reader.arrayBuffer().then(Buffer.from)
+      const bytes = await reading.finally(() => {
         if (signal.aborted) throw incompleteBody() // After a disconnect, Next.js passes an empty body.
       })
       if (bytes) keepReadable(request, bytes)
-      this.readableLength = bytes?.length
+      req.readableLength = bytes?.length
       return bytes
     },
   }

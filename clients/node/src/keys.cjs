@@ -22,7 +22,8 @@ const functionScope = 'key:function'
  */
 async function keyFromFunction(call, bytes, settings) {
   const malformed = () => new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
-  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request, call.context) })
+  const read = () => settings.key(...call.args ?? [call.request])
+  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read })
   if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
   if (!needsKey(call, settings)) return undefined
   const detail = 'the request lacks the ID that this service uses as its idempotency key'

@@ -10,6 +10,7 @@ const { serveHono } = require('./hono.cjs')
 const { identify } = require('./identify.cjs')
 const { correctKoaLayers, correctKoaRouters } = require('./koa-prefix.cjs')
 const { callTimeout, within } = require('./limits.cjs')
+const { withMark } = require('./marks.cjs')
 const { frames } = require('./nesting.cjs')
 const { findWithoutOrder } = require('./no-order.cjs')
 const { Observer, observations } = require('./observe.cjs')
@@ -47,7 +48,7 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     if (typeof (next ?? response) !== 'function') {
-      throw new TypeError('onced: this is a middleware; for a handler that takes a Request, use its method wrap')
+      throw new TypeError('onced: for a handler that takes a Request, use the method wrap')
     }
     if (request.newResponse) return serveHono(request, response, serve)
     const call = adapt(request, response, next)
@@ -63,9 +64,11 @@ function onced(options) {
     unmatched.note(call)
     checkGetRoute(call)
     // The middleware can be used twice. The key of a header does not replace that of a function.
-    const isInner = !settings.key && call.request.onced
-    const applies = appliesTo(call, settings) && !isInner
-    if (!applies) return isInner ? passInner(call, settings) : pass(call)
+    // A wrapper that gets a Request again is not nested, because that is a retry.
+    const isInner = !settings.key && !call.args && call.request.onced
+    if (isInner) return passInner(call, settings)
+    const mayHaveKey = settings.key || expectsKey(call, settings)
+    if (isSafe(call.req) || !mayHaveKey) return pass(call)
     if (!call.isStandard) [call.req, call.res].forEach(expectNewProperties)
     return handle(call)
   }
@@ -82,29 +85,17 @@ async function passInner(call, settings) {
     warnOfLabels(call.match.rule, settings.log, 'an earlier onced() already protects this request; move them to its option routes')
   }
   if (!error) return call.next()
-  const response = refusal(error, call.req, settings.log)
-  answer(call, { ...response, headers: { ...response.headers, 'onced-outcome': 'not-executed' } })
+  answer(call, withMark(refusal(error, call.req, settings.log), 'not-executed'))
 }
 
-/**
- * Reports whether a request needs a key, or can have one.
- * @param {{ req: http.IncomingMessage }} call
- * @param {{ optional: boolean, key?: Function }} settings
- * @returns {boolean}
- */
-function appliesTo(call, settings) {
-  if (isSafe(call.req)) return false
-  return Boolean(settings.key) || expectsKey(call, settings)
-}
-
-/** @type {typeof appliesTo} reports whether a request needs a key, or has one in its header */
+/** @type {(call: any, settings: { optional: boolean }) => boolean} reports whether a request needs a key, or has one in its header */
 const expectsKey = (call, settings) => needsKey(call, settings) || headerLines(call.req, 'idempotency-key').length > 0
 
 /** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
 function refuseSecondPays(call, log) {
   const detail = 'both the gateway and the middleware have pays for this request; remove it from one of them'
   log.error(`onced: ${detail}`)
-  answer(call, problem(new OncedError('unavailable', detail), call.req, { 'onced-outcome': 'not-executed' }))
+  answer(call, withMark(problem(new OncedError('unavailable', detail), call.req), 'not-executed'))
 }
 
 async function protect(call, client, settings) {

@@ -1,34 +1,29 @@
 // Turns what the middleware writes to a response of node:http into a standard Response.
 'use strict'
 
-const { OutgoingMessage } = require('node:http')
+const { ServerResponse } = require('node:http')
 const { PassThrough, Readable, finished } = require('node:stream')
 const { shutdown } = require('./shutdown.cjs')
 
 const sendTime = 500 // for the framework to send the last response before a signal ends the process
 
-class Outgoing extends OutgoingMessage {
+class Outgoing extends ServerResponse {
   /** @type {PromiseWithResolvers<Response>} */
   result = Promise.withResolvers()
   /** @type {PassThrough | undefined} the body, if it is sent before its end */
   #stream
-
-  /** @param {AbortSignal} signal aborts when the client disconnects */
-  constructor(signal) {
-    super()
-    this.signal = signal
-  }
+  #isLate = shutdown.isStopping() // Refusals must not prolong a shutdown.
 
   /** @param {number} status */
   writeHead(status) {
-    this.status = status
+    this.status = Math.min(status, 599) // A fetched Response can have one that its constructor refuses.
   }
 
   flushHeaders() {
     this.#stream = new PassThrough().on('drain', () => this.emit('drain'))
     this.#respond(Readable.toWeb(this.#stream))
     // A framework need not cancel the body of a client that has left.
-    finished(this.#stream, { signal: this.signal }, () => this.#close())
+    finished(this.#stream, { signal: this.req.signal }, () => this.#close())
   }
 
   /** @type {(chunk: Uint8Array) => any} */
@@ -42,7 +37,7 @@ class Outgoing extends OutgoingMessage {
     else this.#respond(body?.length ? body : null)
     this.destroyed = true // so that the middleware does not wait until it is sent
     this.emit('finish')
-    if (!shutdown.isStopping()) return
+    if (this.#isLate || !shutdown.isStopping()) return
     shutdown.begin(this)
     setTimeout(shutdown.end, sendTime, this)
   }

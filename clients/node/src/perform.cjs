@@ -36,15 +36,16 @@ const asStored = (value, response) => response.body_omitted ? value : resultOf(/
 
 /** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
 async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
-  if (value instanceof ThrownRedirect) { // The function declined does not expect it.
+  if (value instanceof ThrownRedirect) { // The option declined is not called for a redirect.
     const response = await encodeResult(value.value, /** @type {any} */ ({ client, settings: {} }))
     response.headers['onced-thrown'] = 'redirect'
     return response
   }
-  if (isResponse(value)) await keepBody(value)
+  if (!isResponse(value)) return withMark(responseOf(value), declined && await markOfResult(declined, value, log))
+  await keepBody(value)
   const response = responseOf(value)
-  if (isResponse(value) && !value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
-  return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
+  if (!value.url && value.headers.get('onced-outcome') === 'declined') return withMark(response, 'declined')
+  return withMark(response, declined && await markOfResult(declined, asStored(value, response), log))
 }
 
 /**

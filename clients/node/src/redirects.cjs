@@ -6,20 +6,20 @@ const { isResponse } = require('./fetched.cjs')
 /** The digest of the errors of Next.js, for redirect and for functions such as notFound. */
 const nextDigest = /^NEXT_(?:REDIRECT;\w+;(?<location>.*)|HTTP_ERROR_FALLBACK);(?<status>\d+);?$/s
 
-/** @type {(thrown: any) => Response | undefined} SvelteKit throws a redirect as a status and a location. */
+/** @type {(thrown: any) => Response | undefined} */
 function thrownResponse(thrown) {
   if (isResponse(thrown)) return thrown
-  const { status, location } = thrown?.location ? thrown : nextDigest.exec(thrown?.digest)?.groups ?? {}
-  if (!(status >= 300 && status < 500)) return undefined
-  return new Response(null, { status, headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) } })
+  const isOfSvelteKit = thrown?.constructor?.name === 'Redirect'
+  const { status, location } = isOfSvelteKit ? thrown : nextDigest.exec(thrown?.digest)?.groups ?? {}
+  return status && new Response(null, { status, headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) } })
 }
 
-/** @type {(response?: Response) => boolean} That of another service says nothing about the caller's work. */
-const isOwnRedirect = response => response?.status.toString()[0] === '3' && !response.url
+/** @type {(response?: Response) => boolean} reports whether a response is a redirect that was not fetched, and reports no outcome */
+const isOwnRedirect = response => response?.status.toString()[0] === '3' && !response.url && !response.headers.has('onced-outcome')
 
 /** ThrownRedirect is the result of a function that has thrown a redirect. Each call of once throws it again. */
 class ThrownRedirect {
-  /** @param {any} thrown is thrown unless it is a redirect that can be rebuilt from a Response or a digest */
+  /** @param {any} thrown is thrown again unless it is a redirect. That of SvelteKit cannot be rebuilt for a later call. */
   constructor(thrown) {
     if (!isOwnRedirect(thrownResponse(thrown)) || thrown.location) throw thrown
     this.value = thrown.digest ?? thrown

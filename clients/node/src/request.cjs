@@ -166,7 +166,7 @@ async function readBody(req, { maxRequest: max, mode }) {
   let bytes
   if (isUnread(req)) bytes = unread.get(req) // The middleware is used twice.
   else if (req.readableDidRead || req.readableEnded) return undefined
-  else if (!(req.headers['content-length'] > max)) bytes = await (req.readAhead?.(max) ?? readAhead(req, max, mode === 'observe'))
+  else if (!(req.headers['content-length'] > max)) bytes = await (req.readAhead ?? readAhead)(req, max, mode === 'observe')
   if (bytes?.length <= max) {
     unread.set(req, bytes)
     return bytes

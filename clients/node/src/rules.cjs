@@ -25,7 +25,7 @@ const { mountDepth, segmentsOf, templateOf } = require('./templates.cjs')
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
+/** @typedef {{ rule: Rule, params: Record<string, string>, relativePath?: string, isJoined?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -69,7 +69,7 @@ function matchRule(call, rules, hasKey) {
   const paths = listed.length > 0 ? pathsOf(call) : []
   const match = matchRoute(call, listed, paths) ?? (hasKey ? matchVariant(call, listed, paths) : undefined)
   const rule = rules.find(({ template }) => !template)
-  return match ?? (rule && { rule })
+  return match ?? (rule && { rule, params: call.params ?? call.request.params ?? {} })
 }
 
 /**
@@ -185,7 +185,7 @@ const unreadable = what => new OncedError('invalid_request', `the body cannot be
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, relativePath, params = call.params ?? call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, relativePath, params } = /** @type {Match} */ (call.match)
   checkRelative(call)
   const route = () => {
     if (relativePath) return undefined // A router with another prefix can have the same template.
@@ -217,7 +217,7 @@ async function subjectOfCall(call, bytes, settings) {
  * @returns {Promise<{ payment?: Payment, noOrder?: unknown }>}
  */
 async function paymentOfCall(call, bytes, settings, account) {
-  const { rule, params = call.params ?? call.request.params ?? {} } = call.match
+  const { rule, params } = call.match
   const malformed = () => unreadable('order')
   const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
   if (!call.route && [order].flat().includes(undefined)) {

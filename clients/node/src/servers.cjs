@@ -4,7 +4,7 @@
 
 const diagnostics = require('node:diagnostics_channel')
 const net = require('node:net')
-const { shutdown } = require('./shutdown.cjs')
+const { beforeClose, shutdown } = require('./shutdown.cjs')
 
 /** @type {Set<net.Server>} The servers of a cluster's worker are not among its handles, so channels reveal them. */
 const seenServers = new Set()
@@ -22,13 +22,7 @@ function delayServers(drain) {
   seesServers = true
   shutdown.onHandledSignal?.(() => {
     for (const server of new Set([...seenServers, .../** @type {any} */ (process)._getActiveHandles?.() ?? []])) {
-      if (!(server instanceof net.Server)) continue
-      const emit = server.emit.bind(server)
-      server.emit = (/** @type {string} */ event, /** @type {unknown[]} */ ...args) => {
-        if (event !== 'close') return emit(event, ...args)
-        drain().then(() => process.nextTick(emit, event, ...args))
-        return true
-      }
+      if (server instanceof net.Server) beforeClose(server, drain)
     }
   })
 }

@@ -86,16 +86,22 @@ const operationsOf = new WeakMap() // by server
  */
 function delayClose(server, operation) {
   if (!server) return
-  const operations = operationsOf.get(server) ?? new Set()
-  operation.stopped.then(() => operations.delete(operation))
+  const operations = operationsOf.getOrInsertComputed(server, () => {
+    const running = new Set()
+    beforeClose(server, () => running.size > 0 && Promise.all([...running].map(({ settings, stopped }) => within(settings.timeout, stopped))))
+    return running
+  })
   operations.add(operation)
-  if (operationsOf.has(server)) return
-  operationsOf.set(server, operations)
-  const { emit } = server
-  server.emit = function (event, ...args) {
-    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
-    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
-    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
+  operation.stopped.then(() => operations.delete(operation))
+}
+
+/** @type {(server: any, drain: () => Promise<unknown> | false) => void} The 'close' event waits for the promise, if there is one. */
+function beforeClose(server, drain) {
+  const emit = server.emit.bind(server)
+  server.emit = (event, ...args) => {
+    const drained = event === 'close' && drain()
+    if (!drained) return emit(event, ...args)
+    drained.then(() => process.nextTick(emit, event, ...args))
     return true
   }
 }
@@ -137,4 +143,4 @@ const lastCallsThread = `
 /** @type {Set<Tally>} those that have counted a request */
 const tallies = new Set()
 
-module.exports = { delayClose, sendLastReports, shutdown, tallies }
+module.exports = { beforeClose, delayClose, sendLastReports, shutdown, tallies }

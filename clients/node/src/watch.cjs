@@ -23,7 +23,7 @@ const { watches } = require('./watches.cjs')
 const hookAdvice = {
   Express: 'use Express 4 or 5',
   Fastify: 'use Fastify 5, and add the middleware as a hook',
-  Hono: 'add the middleware to the routes of the application',
+  Hono: 'add the middleware to its routes, wrap no function named fetch',
   Koa: 'add the middleware to Koa, give a mounted application a router, and keep handlers out of koa-compose',
   Nest: 'keep @nestjs/core out of the bundle, and use Nest 11 or 12',
 }

@@ -20,9 +20,11 @@ const failure = cause => new Error(`onced: the outcome is unknown after ${cause}
 /** @type {(handler: Function, serve: Serve) => (...args: any[]) => Promise<Response>} */
 const wrap = (handler, serve) => async (...args) => {
   const [request, context] = args
-  return exchange(request, { request, context, params: await context?.params }, serve, watch => {
-    // This is the method of an application, which has already turned the errors of its handlers into responses.
-    if (handler.name === 'fetch') watch?.miss('Hono')
+  if (!request?.clone) throw new TypeError('onced: a wrapped handler takes a Request first')
+  const call = { request, args, req: incomingOf(request), params: await context?.params }
+  return exchange(request, call, serve, watch => {
+    // An application has such a method, which turns the errors of its handlers into responses.
+    if (/\bfetch$/.test(handler.name)) watch?.miss('Hono')
     return handler(...args)
   })
 }
@@ -36,8 +38,7 @@ const wrap = (handler, serve) => async (...args) => {
  * @returns {Promise<Response>}
  */
 async function exchange(request, call, serve, handler) {
-  const req = incomingOf(request, call.reader)
-  const res = new Outgoing(req.signal)
+  const res = new Outgoing(call.req)
   const { promise, resolve, reject } = res.result
   /** @param {Watch} [watch] */
   const next = async watch => {
@@ -45,7 +46,7 @@ async function exchange(request, call, serve, handler) {
     return watch ? relay(watch, handler) : resolve(handler())
   }
   if (call.earlier) res.setHeaders(call.earlier)
-  serve(Object.assign(call, { isStandard: true, req, res, next, parsed: {}, headers: res.getHeaders() })).catch(reject)
+  serve(Object.assign(call, { isStandard: true, res, next, parsed: {}, headers: res.getHeaders() })).catch(reject)
   const response = await promise
   if (call.failure && response.status === 500) throw call.failure // so that the framework reports it
   return response
@@ -53,19 +54,19 @@ async function exchange(request, call, serve, handler) {
 
 /** @type {(watch: any, handler: Handler) => Promise<void>} runs a handler, and writes its response */
 async function relay(watch, handler) {
-  const { call, call: { res } } = watch
+  const { res } = watch.call
   /** @type {any} */
   let response, isResult
   try {
     response = await handler(watch)
     if (response.url) watch.fail(response) // The status of another service can follow an effect.
-    isResult = response.cookies && isOwnRedirect(response) // The default of NextResponse.redirect would release the key.
+    isResult = response.cookies && isOwnRedirect(response) // NextResponse.redirect uses 307, which would release the key.
   } catch (error) {
     if (!watch.frame) res.result.reject(error) // An observed request ends as without the middleware.
-    response = thrownResponse(error)
+    response = thrownResponse(error)?.clone() // The framework can get the original.
     isResult = isOwnRedirect(response)
     if (!isResult) watch.fail(error)
-    if (!response) call.failure = failure(error)
+    if (!response) watch.call.failure = failure(error)
     response ??= new Response(null, { status: 500 })
   }
   try {

@@ -33,22 +33,26 @@ async function serve(t, app) {
   return (path, key, headers) => fetch(url + path, { method: 'POST', headers: { 'Idempotency-Key': key, ...headers }, body: '{"order":7}' })
 }
 
-test('a thrown 401 releases the key only if the handler has not been called', withPackages, async t => {
+test('a thrown error never releases the key', withPackages, async t => {
   const [once, handler] = [protect(t), c => c.text('paid')]
-  const afterward = (_, next) => next().then(refuse(401))
   const send = await serve(t, newApp()
-    .post('/check', once, refuse(401), handler)
     .post('/handler', once, refuse(401))
-    .post('/afterward', once, afterward, handler)
-    .post('/limiter', once, refuse(429), handler)
+    .post('/before', once, refuse(429), handler)
+    .post('/after', once, (_, next) => next().then(refuse(401)), handler)
     .post('/nothing', once, () => {})
-    .route('/own', newApp().post('/errors', once, refuse(401)))
-    .post('*', c => c.notFound()))
-  for (const path of ['/check', '/handler', '/afterward', '/limiter', '/nothing', '/own/errors']) {
+    .route('/own', newApp().post('/errors', once, refuse(401))))
+  for (const path of ['/handler', '/before', '/after', '/nothing', '/own/errors']) {
     const key = randomUUID()
     const { status } = await send(path, key)
-    assert.deepEqual([Math.min(status, 500), await readState(client, key)], path === '/check' ? [401, 'key_not_found'] : [500, 'unknown'], path)
+    assert.deepEqual([status >= 500, await readState(client, key)], [true, 'unknown'], path)
   }
+})
+
+test('the timeout of Hono is no result, even as a 400', withPackages, async t => {
+  const timeout = optional('hono/timeout').timeout(1)
+  const send = await serve(t, newApp().onError((_, c) => c.body(null, 400)).post('/', protect(t), timeout, () => new Promise(() => {})))
+  const key = randomUUID()
+  assert.deepEqual([(await send('/', key)).status, await readState(client, key)], [504, 'unknown'])
 })
 
 test('each response has the headers of earlier middleware for its own request', withPackages, async t => {

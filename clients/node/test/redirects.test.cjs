@@ -44,7 +44,8 @@ test('anything else that is thrown leaves an unknown outcome', withPackages, asy
     notFound: optional('next/navigation').notFound,
     refusal: () => Promise.reject(new Response(null, { status: 402 })),
     fetched: async () => { throw await fetch(provider.url, { redirect: 'manual' }) },
-    svelteKit: () => Promise.reject({ status: 303, location: '/done' }), // Only its own class counts as a redirect there.
+    reported: () => Promise.reject(new Response(null, { status: 303, headers: { 'Onced-Outcome': 'unknown' } })),
+    svelteKit: () => Promise.reject(new class Redirect { status = 303; location = '/done' }()), // Only SvelteKit can create one.
   })) {
     await assert.rejects(client.once(key, fn))
     assert.equal((await client.get(key)).state, 'unknown', key)

@@ -130,13 +130,26 @@ test('an endless stream waits for its reader, and is canceled after the timeout 
 })
 
 test('a handler that fails leaves an unknown outcome, and an error without a status', async t => {
-  const cause = Object.assign(new Error('the second call failed'), { status: 429 })
+  const cause = Object.assign(new Error('the second call failed'), { status: 302, location: '/login' })
   const broken = () => new ReadableStream({ pull: stream => stream.error(cause) })
   for (const fail of [() => Promise.reject(cause), () => new Response(broken(), { headers: { 'Onced-Outcome': 'executed' } }), () => {}]) {
     const key = randomUUID()
     await assert.rejects(protect(t).wrap(fail)(post(key)), error => error.cause instanceof Error && !('status' in error))
     assert.equal(await finalState(client, key), 'unknown')
   }
+})
+
+test('a second call with the same Request is a retry', async t => {
+  const request = post(randomUUID())
+  const handler = protect(t).wrap(() => Promise.reject(new Error('the charge has timed out')))
+  await assert.rejects(handler(request), /timed out/)
+  assert.equal(await summary(handler(request)), '409 outcome_unknown')
+})
+
+test('an observed request can be forwarded, and a thrown Response keeps its body', async t => {
+  const request = post(randomUUID(), { headers: { 'Content-Length': 12 } })
+  const handler = protect(t, { mode: 'observe' }).wrap(async request => { throw new Response(await new Request(request).text()) })
+  assert.equal(await summary(handler(request).then(assert.fail, thrown => thrown)), '200 {"amount":1}')
 })
 
 test('a retry resumes the steps after an error', async t => {
@@ -155,7 +168,7 @@ test('a thrown redirect is stored, even with a status that would release the key
   for (const [thrown, status, location] of [
     [Response.redirect('http://shop.test/done', 307), 307, 'http://shop.test/done'],
     [Object.assign(new Error(), { digest: 'NEXT_REDIRECT;replace;/東京?a=%20;b;308;' }), 308, '/%E6%9D%B1%E4%BA%AC?a=%20;b'],
-    [{ status: 303, location: '/done' }, 303, '/done'], // SvelteKit
+    [new class Redirect { status = 303; location = '/done' }(), 303, '/done'], // SvelteKit
   ]) {
     const key = randomUUID()
     for (const handler of [() => Promise.reject(thrown), assert.fail]) {
@@ -178,17 +191,24 @@ test('the response of another service is decoded, and never releases the key', a
     const [, status, outcome] = req.url.split('/')
     res.writeHead(status, { 'Content-Encoding': 'gzip', ...outcome && { 'Onced-Outcome': outcome } }).end(gzipSync('body'))
   }, t)
-  for (const [path, expected] of [['201', '201 body'], ['429', '504 outcome_unknown'], ['409/not-executed', '504 outcome_unknown']]) {
+  for (const [path, expected] of Object.entries({
+    '201/declined': '201 body', 429: '504 outcome_unknown', '409/not-executed': '504 outcome_unknown', 999: '599 body',
+  })) {
     const response = await protect(t).wrap(() => fetch(`${provider.url}/${path}`))(post(randomUUID()))
-    assert.deepEqual([await summary(response), response.headers.get('Content-Encoding')], [expected, null])
+    const headers = ['Content-Encoding', 'Onced-Outcome'].map(name => response.headers.get(name))
+    assert.deepEqual([await summary(response), headers[0], headers[1] === 'declined'], [expected, null, false])
   }
+  const failure = await client.once(randomUUID(), () => fetch(`${provider.url}/503`))
+  assert.deepEqual([await summary(failure), failure.headers.get('Content-Encoding')], ['503 body', null])
 })
 
 test('an application as the handler cannot release a key with a hidden error', withPackages, async t => {
   const app = new (optional('hono').Hono)().post('/charge', () => {
     throw new (optional('hono/http-exception').HTTPException)(429)
   })
-  assert.equal(await summary(protect(t).wrap(app.fetch)(post(randomUUID()))), '504 outcome_unknown')
+  for (const handler of [app.fetch, app.fetch.bind(app)]) {
+    assert.equal(await summary(protect(t).wrap(handler)(post(randomUUID()))), '504 outcome_unknown')
+  }
 })
 
 test('a service moves between Express and the wrapper with its keys', withPackages, async t => {
@@ -219,8 +239,32 @@ test('a service moves between Express and the wrapper with its keys', withPackag
 
 test('the middleware itself names the wrapper if it gets a handler or a Request', async t => {
   const key = randomUUID()
-  for (const args of [[() => {}], [post(key)], [post(key), { params: {} }]]) assert.throws(() => protect(t)(...args), /its method wrap/)
+  for (const args of [[() => {}], [post(key)], [post(key), { params: {} }]]) assert.throws(() => protect(t)(...args), /method wrap/)
+  await assert.rejects(protect(t).wrap(assert.fail)({ request: post(key) }), /takes a Request first/)
   assert.equal(await readState(client, key), 'key_not_found')
+})
+
+test('in Express, the functions of the options get only the request', withPackages, async t => {
+  const count = (...args) => args.length === 1 && randomUUID()
+  const { url } = await listen(optional('express')().post('/', protect(t, { account: count, key: count }), (_, res) => res.end()), t)
+  assert.equal(await summary(fetch(post('', { url }))), '200 ')
+})
+
+test('refused requests do not prolong a shutdown', { timeout: 30_000 }, async () => {
+  const script = `
+    const { MemoryClient, onced } = require(${JSON.stringify(require.resolve('../onced.cjs'))})
+    const post = key => handler(new Request('http://internal/', { method: 'POST', headers: { 'Idempotency-Key': key } }))
+    const refused = Promise.withResolvers()
+    const handler = onced({ account: 'shared', client: new MemoryClient() }).wrap(async request => {
+      if (request.onced.key !== 'first') return new Response()
+      process.kill(process.pid, 'SIGTERM')
+      setInterval(async () => (await post('later')).status === 503 && refused.resolve(), 20)
+      await refused.promise
+      return new Response('charged')
+    })
+    post('first').then(response => response.text()).then(text => setTimeout(console.log, 50, text))`
+  const running = promisify(execFile)(process.execPath, ['-e', script], { timeout: 25_000, killSignal: 'SIGKILL' })
+  await assert.rejects(running, { signal: 'SIGTERM', stdout: 'charged\n' })
 })
 
 test('workerd gets an error that names the gateway', withPackages, async t => {

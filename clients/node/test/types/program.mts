@@ -23,7 +23,7 @@ createServer((req, res) => protect(req, res, () => res.end(req.onced?.key)))
 new Hono().post('/orders/:order', onced<HonoContext>({ account: c => c.req.header('X-Account') }), c => {
   // @ts-expect-error: The parameter keeps its type.
   c.req.param('order') satisfies number
-  return c.text(c.req.param('order'))
+  return c.text(c.get('onced').key + c.req.param('order'))
 })
 
 type CookieRequest = globalThis.Request & { cookies: Map<string, string> }

@@ -7,7 +7,7 @@ const { compress } = require('hono/compress')
 const { HTTPException } = require('hono/http-exception')
 const { jwt } = require('hono/jwt')
 const { address, closeOnSignal, protect, protectByID, secret } = require('./common.cjs')
-const { bodyOf, respond } = require('./standard.cjs')
+const { accountOf, bodyOf, respond } = require('./standard.cjs')
 
 const authenticate = jwt({ secret, alg: 'HS256' })
 const once = protect(c => c.get('jwtPayload').sub)
@@ -35,7 +35,7 @@ app.post('/id/unparsed', protectByID(fieldsOf), handler)
 app.post('/id/optional', protectByID(fieldsOf, true), handler)
 app.post('/json', authenticate, once, handler)
 app.post('/upload', authenticate, once, handler)
-app.post('/late', protect(), authenticate, handler)
+app.post('/late', protect(), (c, next) => accountOf(c.req.raw) ? next() : c.body(null, 401), handler) // A thrown 401 is unknown.
 for (const prefix of ['/charges', '/refunds']) app.route(prefix, new Hono().use(authenticate, once).post('/json', handler))
 
 const server = serve({ fetch: app.fetch, hostname: address.host, port: address.port })
