@@ -15,7 +15,7 @@ const requires = /^const (\w+|\{[^}]*\}) = require\('([^']+)'\)\n/gm
 const exported = /^module\.exports = \{[^}]*\}\n/m
 const declarations = /^(?:async function|function|class|const|let) (\w+)/gm
 
-const loader = `// Edge runtimes have no process that lives on between requests, so they could neither renew a lease nor store a late result.
+const loader = `// In an edge runtime, no process outlives a request, so nothing could renew a lease or store a late result.
 const isEdge = !globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers'
 if (isEdge || !Map.prototype.getOrInsert) {
   throw new Error('onced: this runtime cannot run the client, which needs Node.js 26, Bun, or Deno; use one of them, ' +

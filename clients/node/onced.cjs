@@ -26,7 +26,7 @@
 // operations that are not HTTP requests.
 'use strict'
 
-// Edge runtimes have no process that lives on between requests, so they could neither renew a lease nor store a late result.
+// In an edge runtime, no process outlives a request, so nothing could renew a lease or store a late result.
 const isEdge = !globalThis.process?.getBuiltinModule || globalThis.navigator?.userAgent === 'Cloudflare-Workers'
 if (isEdge || !Map.prototype.getOrInsert) {
   throw new Error('onced: this runtime cannot run the client, which needs Node.js 26, Bun, or Deno; use one of them, ' +
@@ -732,14 +732,18 @@ function delayClose(server, operation) {
   if (!server) return
   const operations = operationsOf.getOrInsertComputed(server, () => {
     const running = new Set()
-    beforeClose(server, () => running.size > 0 && Promise.all([...running].map(({ settings, stopped }) => within(settings.timeout, stopped))))
+    beforeClose(server, () => running.size > 0 &&
+      Promise.all([...running].map(({ settings, stopped }) => within(settings.timeout, stopped))))
     return running
   })
   operations.add(operation)
   operation.stopped.then(() => operations.delete(operation))
 }
 
-/** @type {(server: any, drain: () => Promise<unknown> | false) => void} The 'close' event waits for the promise, if there is one. */
+/**
+ * Makes the 'close' event of a server wait for the promise that drain returns, if any.
+ * @type {(server: any, drain: () => Promise<unknown> | false) => void}
+ */
 function beforeClose(server, drain) {
   const emit = server.emit.bind(server)
   server.emit = (event, ...args) => {
@@ -2355,7 +2359,8 @@ async function decodeFor(req, lines, body) {
 /** Returns the headers that a replay includes. */
 function replayable(headers, { keepHeaders }) {
   const keep = keepHeaders.map(name => name.toLowerCase())
-  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date'] // Next.js copies cookies into the second.
+  // Next.js copies the cookies of a response into x-middleware-set-cookie.
+  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date']
   return omit(endToEnd(headers), personal.filter(name => !keep.includes(name)))
 }
 
@@ -2752,7 +2757,10 @@ const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []
 /** @type {(call: any) => import('node:net').Server | undefined} */
 const serverOf = call => call.server ?? call.req.socket?.server
 
-/** @type {(call: any, operation: Operation) => void} A standard Request names no server, so every server waits for the operation. */
+/**
+ * Makes the server of a call wait for its operation before it closes. A standard Request names no server, so all servers wait.
+ * @type {(call: any, operation: Operation) => void}
+ */
 function delayShutdown(call, operation) {
   if (!call.isStandard) return delayClose(serverOf(call), operation)
   joinShutdown()
@@ -3286,15 +3294,25 @@ function thrownResponse(thrown) {
   if (isResponse(thrown)) return thrown
   const isOfSvelteKit = thrown?.constructor?.name === 'Redirect'
   const { status, location } = isOfSvelteKit ? thrown : nextDigest.exec(thrown?.digest)?.groups ?? {}
-  return status && new Response(null, { status, headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) } })
+  return status && new Response(null, {
+    status,
+    headers: location && { location: location.replace(/[^ -~]+/g, encodeURI) },
+  })
 }
 
-/** @type {(response?: Response) => boolean} reports whether a response is a redirect that was not fetched, and reports no outcome */
-const isOwnRedirect = response => response?.status.toString()[0] === '3' && !response.url && !response.headers.has('onced-outcome')
+/**
+ * Reports whether a response is a redirect that was not fetched, and that has no outcome of its own.
+ * @type {(response?: Response) => boolean}
+ */
+const isOwnRedirect = response => response?.status.toString()[0] === '3' &&
+  !response.url && !response.headers.has('onced-outcome')
 
 /** ThrownRedirect is the result of a function that has thrown a redirect. Each call of once throws it again. */
 class ThrownRedirect {
-  /** @param {any} thrown is thrown again unless it is a redirect. That of SvelteKit cannot be rebuilt for a later call. */
+  /**
+   * Throws its argument unless that is a redirect. It also throws SvelteKit's, which a later call could not create again.
+   * @param {any} thrown
+   */
   constructor(thrown) {
     if (!isOwnRedirect(thrownResponse(thrown)) || thrown.location) throw thrown
     this.value = thrown.digest ?? thrown
@@ -7470,7 +7488,8 @@ function matchPath(template, path) {
 }
 
 /** @type {(what: string) => OncedError} */
-const unreadable = what => new OncedError('invalid_request', `the body cannot be parsed, so the ${what} cannot be read; nothing was started`)
+const unreadable = what => new OncedError('invalid_request',
+  `the body cannot be parsed, so the ${what} cannot be read; nothing was started`)
 
 /**
  * Returns the subject of a call that a rule applies to. Without a guard, nothing about its labels fails the request.
@@ -8496,7 +8515,8 @@ function checkNesting(outer, inner, rule) {
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
   const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
   /** @type {(option: string, advice: string) => Error} */
-  const useless = (option, advice) => new Error(`${option} would have no effect, because an earlier onced() already protects this request; ${advice}`)
+  const useless = (option, advice) => new Error(`${option} would have no effect, because an earlier onced() ` +
+    `already protects this request; ${advice}`)
   if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
     return useless(option, `move ${option} to the option routes of the earlier one, or leave this route out of it`)
@@ -8684,4 +8704,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.e0e55c1a174ce90d')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.7bdb03496bdd3549')] ??= module.exports

@@ -39,7 +39,10 @@ const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []
 /** @type {(call: any) => import('node:net').Server | undefined} */
 const serverOf = call => call.server ?? call.req.socket?.server
 
-/** @type {(call: any, operation: Operation) => void} A standard Request names no server, so every server waits for the operation. */
+/**
+ * Makes the server of a call wait for its operation before it closes. A standard Request names no server, so all servers wait.
+ * @type {(call: any, operation: Operation) => void}
+ */
 function delayShutdown(call, operation) {
   if (!call.isStandard) return delayClose(serverOf(call), operation)
   joinShutdown()

@@ -86,7 +86,8 @@ async function decodeFor(req, lines, body) {
 /** Returns the headers that a replay includes. */
 function replayable(headers, { keepHeaders }) {
   const keep = keepHeaders.map(name => name.toLowerCase())
-  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date'] // Next.js copies cookies into the second.
+  // Next.js copies the cookies of a response into x-middleware-set-cookie.
+  const personal = ['set-cookie', 'x-middleware-set-cookie', 'www-authenticate', 'date']
   return omit(endToEnd(headers), personal.filter(name => !keep.includes(name)))
 }
 

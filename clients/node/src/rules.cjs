@@ -175,7 +175,8 @@ function matchPath(template, path) {
 }
 
 /** @type {(what: string) => OncedError} */
-const unreadable = what => new OncedError('invalid_request', `the body cannot be parsed, so the ${what} cannot be read; nothing was started`)
+const unreadable = what => new OncedError('invalid_request',
+  `the body cannot be parsed, so the ${what} cannot be read; nothing was started`)
 
 /**
  * Returns the subject of a call that a rule applies to. Without a guard, nothing about its labels fails the request.

@@ -79,7 +79,8 @@ function checkNesting(outer, inner, rule) {
   const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
   const isEnforced = mode === 'emergency' ? rule?.pays : mode !== 'observe'
   /** @type {(option: string, advice: string) => Error} */
-  const useless = (option, advice) => new Error(`${option} would have no effect, because an earlier onced() already protects this request; ${advice}`)
+  const useless = (option, advice) => new Error(`${option} would have no effect, because an earlier onced() ` +
+    `already protects this request; ${advice}`)
   if (rule?.isGuarded && isEnforced && !isApplied) {
     const option = rule.pays ? 'pays' : 'the guard'
     return useless(option, `move ${option} to the option routes of the earlier one, or leave this route out of it`)

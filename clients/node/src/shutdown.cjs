@@ -88,14 +88,18 @@ function delayClose(server, operation) {
   if (!server) return
   const operations = operationsOf.getOrInsertComputed(server, () => {
     const running = new Set()
-    beforeClose(server, () => running.size > 0 && Promise.all([...running].map(({ settings, stopped }) => within(settings.timeout, stopped))))
+    beforeClose(server, () => running.size > 0 &&
+      Promise.all([...running].map(({ settings, stopped }) => within(settings.timeout, stopped))))
     return running
   })
   operations.add(operation)
   operation.stopped.then(() => operations.delete(operation))
 }
 
-/** @type {(server: any, drain: () => Promise<unknown> | false) => void} The 'close' event waits for the promise, if there is one. */
+/**
+ * Makes the 'close' event of a server wait for the promise that drain returns, if any.
+ * @type {(server: any, drain: () => Promise<unknown> | false) => void}
+ */
 function beforeClose(server, drain) {
   const emit = server.emit.bind(server)
   server.emit = (event, ...args) => {
