@@ -6885,7 +6885,7 @@ class Outgoing extends ServerResponse {
   #stream
   #isLate = shutdown.isStopping() // Refusals must not prolong a shutdown.
 
-  /** @param {number} status */
+  /** @type {(status: number) => any} */
   writeHead(status) {
     this.status = Math.min(status, 599) // A fetched Response can have one that its constructor refuses.
   }
@@ -8704,4 +8704,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.7bdb03496bdd3549')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.317425a9f0968395')] ??= module.exports

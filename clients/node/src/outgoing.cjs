@@ -14,7 +14,7 @@ class Outgoing extends ServerResponse {
   #stream
   #isLate = shutdown.isStopping() // Refusals must not prolong a shutdown.
 
-  /** @param {number} status */
+  /** @type {(status: number) => any} */
   writeHead(status) {
     this.status = Math.min(status, 599) // A fetched Response can have one that its constructor refuses.
   }
