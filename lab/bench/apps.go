@@ -67,11 +67,14 @@ func (c *appsCommand) validate() error {
 		return errors.New("--duration is too small; use at least 100ms")
 	case c.memory > 0 && c.commit != "":
 		return errors.New("use either --memory or --baseline-commit")
-	case c.memory > 0 && (slices.Contains(c.names, apps.Gateway) || slices.Contains(c.names, apps.Wrapper)):
+	case c.memory > 0 && slices.ContainsFunc(c.names, isOwnComparison):
 		return errors.New("--memory measures a middleware; select express, fastapi, or flask with --only")
 	}
 	return c.disks.Validate()
 }
+
+// isOwnComparison reports whether a name has its own variants, instead of one application with Redis and with onced.
+func isOwnComparison(name string) bool { return name == apps.Gateway || name == apps.Wrapper }
 
 // runApps measures what protection costs an application.
 func runApps(ctx context.Context, args []string) error {
@@ -143,7 +146,7 @@ func (c *appsCommand) describe(name string) []string {
 		fmt.Sprintf("Runs: %d of %s for each variant; the figures are medians (lowest–highest)", c.Runs, c.Duration),
 		fmt.Sprintf("onced: a cluster of %d without TLS; a majority syncs each write to disk before the response", c.Nodes),
 	}
-	if name == apps.Gateway || name == apps.Wrapper {
+	if isOwnComparison(name) {
 		return lines
 	}
 	lines = append(lines, "Redis: one server without a replica or a disk, which loses all keys in a crash")

@@ -8,13 +8,13 @@ import (
 	"path/filepath"
 )
 
-// NextConfig is the file next.config.js of an application whose packages are links. Turbopack follows no link out of its root.
+// NextConfig is the content of next.config.js. Tests link their packages, and Turbopack follows only links inside its root.
 const NextConfig = "module.exports = { turbopack: { root: '/' } }\n"
 
-// BuildNext builds the Next.js application in dir for production, with the packages in ONCED_NODE_MODULES and with the
-// Node.js client of the repository. No node is reachable meanwhile. It returns the arguments with which node serves the
-// application on the port in the variable PORT.
-func BuildNext(dir string, flags ...string) ([]string, error) {
+// BuildNext builds the Next.js application in dir for production, while no onced node is reachable.
+// It uses the packages in ONCED_NODE_MODULES and the repository's Node.js client.
+// It returns the arguments with which the node command serves the application on $PORT.
+func BuildNext(dir string) ([]string, error) {
 	modules, err := filepath.Abs(os.Getenv("ONCED_NODE_MODULES"))
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func BuildNext(dir string, flags ...string) ([]string, error) {
 		return nil, err
 	}
 	next := filepath.Join(modules, "next/dist/bin/next")
-	build := exec.Command("node", append([]string{next, "build"}, flags...)...)
+	build := exec.Command("node", next, "build")
 	build.Dir = dir
 	build.Env = append(os.Environ(), "NEXT_TELEMETRY_DISABLED=1", "ONCED_NODES=http://127.0.0.1:1")
 	if out, err := build.CombinedOutput(); err != nil {

@@ -66,9 +66,10 @@ func TestFiguresAreComparedWithinEachRun(t *testing.T) {
 			cost := costs[i] * time.Millisecond
 			samples[name] = &sample{app: 3 * cost, stores: cost, elapsed: time.Second, latencies: []time.Duration{time.Second, 0, cost}}
 		}
-		if err := addRun(r, "Load", samples); err != nil {
+		if err := checkSamples(samples); err != nil {
 			t.Fatal(err)
 		}
+		addRun(r, "Load", samples)
 	}
 	for _, want := range []string{
 		"application's CPU time, µs per request | 2,000 (1,000–5,000) |",

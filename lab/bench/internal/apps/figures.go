@@ -28,17 +28,18 @@ func (s *sample) latency(quantile float64) float64 {
 	return float64(s.latencies[int(quantile*s.requests())].Microseconds()) / 1000
 }
 
-// addRun adds the figures of one run to the report. Ratios and differences compare only samples of this run.
-func addRun(r *report.Report, title string, samples map[string]*sample) error {
+// checkSamples returns an error if a variant has no requests to divide by.
+func checkSamples(samples map[string]*sample) error {
 	for variant, s := range samples {
 		if s.requests() == 0 {
 			return fmt.Errorf("%s: the run ended before its first request; use a longer --duration", variant)
 		}
 	}
-	if samples[nodeShops[1].protected] != nil {
-		addCosts(r, title, samples)
-		return nil
-	}
+	return nil
+}
+
+// addRun adds the figures of one run to the report. Ratios and differences compare only samples of this run.
+func addRun(r *report.Report, title string, samples map[string]*sample) {
 	add := func(m report.Metric, figure func(*sample) float64, except ...string) {
 		m.Name = title + ", " + m.Name
 		for variant, s := range samples {
@@ -66,5 +67,4 @@ func addRun(r *report.Report, title string, samples map[string]*sample) error {
 	add(report.Metric{Name: "store's CPU time", Unit: "µs per request"}, (*sample).storesCPU, bare)
 	addRatio("store's CPU time", (*sample).storesCPU, baseline)
 	add(report.Metric{Name: "throughput", Unit: "requests per second", Higher: true}, (*sample).perSecond)
-	return nil
 }

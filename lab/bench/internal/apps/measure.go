@@ -58,9 +58,14 @@ func (s *setup) compare(ctx context.Context, r *report.Report, title string, var
 			s.Progress.Step(run*turnsPerRun+turn+1, s.Runs*turnsPerRun)
 		}
 		order = append(order[1:], order[0]) // so that no variant always has two turns in a row
-		r.Run = run
-		if err := addRun(r, title, samples); err != nil {
+		if err := checkSamples(samples); err != nil {
 			return err
+		}
+		r.Run = run
+		if s.name == Wrapper {
+			addCosts(r, title, samples)
+		} else {
+			addRun(r, title, samples)
 		}
 	}
 	for _, v := range variants {

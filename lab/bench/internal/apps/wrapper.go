@@ -6,10 +6,10 @@ import (
 	"github.com/onced/onced/lab/bench/report"
 )
 
-// Wrapper is the name of the comparison between the middleware in Express, that in Hono, and the wrapper for handlers.
+// Wrapper is the name of the benchmark that compares onced in Express, in Hono, and around a plain handler.
 const Wrapper = "wrapper"
 
-// nodeShops are the applications of that comparison, with the names of their variants. Express is the reference.
+// nodeShops are the applications of that benchmark, with the names of their variants. Express is the reference.
 var nodeShops = []struct{ app, bare, protected string }{
 	{"express", bare, current},
 	{"hono", "bare Hono", "in Hono"},
@@ -37,7 +37,7 @@ func (s *setup) startNodeShops(ctx context.Context) (variants []*variant, err er
 	return variants, nil
 }
 
-// addCosts adds the CPU time that onced adds to each of the nodeShops in one run, and its ratio to that in Express.
+// addCosts reports one run of the nodeShops: how much CPU time onced costs each of them, also relative to Express.
 func addCosts(r *report.Report, title string, samples map[string]*sample) {
 	inExpress := samples[current].appCPU() - samples[bare].appCPU()
 	for _, n := range nodeShops {
