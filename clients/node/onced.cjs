@@ -1650,7 +1650,10 @@ const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
 /** @type {(line: [string, string]) => boolean} */
 const isCookie = ([name]) => name === 'set-cookie'
 
-/** @type {(body: AsyncIterable<Uint8Array> | null | undefined, max: number) => Promise<Buffer | undefined>} */
+/**
+ * Returns a body, or undefined if it exceeds max bytes.
+ * @type {(body: AsyncIterable<Uint8Array> | null | undefined, max: number) => Promise<Buffer | undefined>}
+ */
 async function readUpTo(body, max) {
   const chunks = []
   let size = 0
@@ -1663,8 +1666,8 @@ async function readUpTo(body, max) {
 }
 
 /**
- * Returns the headers with which a Response can be passed on. fetch has decoded its body, and if another service says that
- * nothing has happened, that says nothing about its caller.
+ * Returns the headers with which a Response can be passed on. If it was fetched, its body is already decoded.
+ * Another service also cannot declare that its caller has had no effect.
  * @type {(response: Response) => Headers}
  */
 function headersOf({ headers, url }) {
@@ -3166,7 +3169,7 @@ class Operation {
       const isRetry = record.owner?.endsWith(id.tag) || record.fingerprint === id.parsedFingerprint?.()
       // If the fingerprints are equal, the values of a guard differ.
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
-      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      // The request is the same. A parser has changed one fingerprint, for example by adding the location of an uploaded file.
       this.#changeOwner()
       return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
     }
@@ -4717,7 +4720,7 @@ async function performOnce(client, key, fn, given = {}) {
   const { frame } = operation
   /** @type {typeof fn} */
   const run = reservation => frame.run(() => fn(reservation), canChange)
-    .then(value => checkResponse(value, frame), thrown => new ThrownRedirect(thrown))
+    .then(value => checkResponse(value, frame), thrown => new ThrownRedirect(thrown)) // which throws any other error again
   return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 
@@ -6956,7 +6959,7 @@ const wrap = (handler, serve) => async (...args) => {
   if (!request?.clone) throw new TypeError('onced: a wrapped handler takes a Request first')
   const call = { request, args, req: incomingOf(request), params: await context?.params }
   return exchange(request, call, serve, watch => {
-    // An application has such a method, which turns the errors of its handlers into responses.
+    // This is probably app.fetch, which turns errors into responses before the wrapper sees them.
     if (/\bfetch$/.test(handler.name)) watch?.miss('Hono')
     return handler(...args)
   })
@@ -7038,7 +7041,7 @@ async function serveHono(c, next, serve) {
     c.set('onced', c.onced)
     await next()
     if (!c.finalized) throw new Error('no response')
-    if (watch && c.error) { // Hono does not say which function has thrown it, so it can follow an effect.
+    if (watch && c.error) { // Hono does not say which function threw, so the handler may have had its effect.
       watch.fail(c.error)
       watch.isCutOff ||= c.error.status >= 500 // as after a timeout, whatever status the error handler has chosen
     }
@@ -7599,7 +7602,7 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
-    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings.maxRequest),
+    parsedFingerprint: call.isStandard && (() => parsedFingerprint(req, bytes, settings.maxRequest)),
     route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
   }
@@ -8704,4 +8707,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.317425a9f0968395')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.12c1c9c84bfab391')] ??= module.exports

@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// actionFiles complete the page and the server action of docs/forms.md to an application.
+// actionFiles are the other files of an application with the page and the server action of docs/forms.md.
 var actionFiles = map[string]string{
 	"layout.js": `export default ({ children }) => <html><head><link rel="icon" href="data:," /></head><body>{children}</body></html>`,
 	"shop.js": `const call = path => fetch(process.env.SHOP + path, { method: 'POST' }).then(response => response.json())

@@ -89,7 +89,7 @@ func TestNextWebhooks(t *testing.T) {
 	}
 }
 
-// TestNextRedirects ends a handler after its charge in each of the ways that Next.js has for it.
+// TestNextRedirects checks that a handler runs once if it charges, and then redirects or calls notFound.
 func TestNextRedirects(t *testing.T) {
 	s := startNext(t)
 	for way, status := range map[string]int{"redirect": 307, "permanentRedirect": 308, "returned": 307, "notFound": 404} {

@@ -22,7 +22,10 @@ const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
 /** @type {(line: [string, string]) => boolean} */
 const isCookie = ([name]) => name === 'set-cookie'
 
-/** @type {(body: AsyncIterable<Uint8Array> | null | undefined, max: number) => Promise<Buffer | undefined>} */
+/**
+ * Returns a body, or undefined if it exceeds max bytes.
+ * @type {(body: AsyncIterable<Uint8Array> | null | undefined, max: number) => Promise<Buffer | undefined>}
+ */
 async function readUpTo(body, max) {
   const chunks = []
   let size = 0
@@ -35,8 +38,8 @@ async function readUpTo(body, max) {
 }
 
 /**
- * Returns the headers with which a Response can be passed on. fetch has decoded its body, and if another service says that
- * nothing has happened, that says nothing about its caller.
+ * Returns the headers with which a Response can be passed on. If it was fetched, its body is already decoded.
+ * Another service also cannot declare that its caller has had no effect.
  * @type {(response: Response) => Headers}
  */
 function headersOf({ headers, url }) {

@@ -22,7 +22,7 @@ async function serveHono(c, next, serve) {
     c.set('onced', c.onced)
     await next()
     if (!c.finalized) throw new Error('no response')
-    if (watch && c.error) { // Hono does not say which function has thrown it, so it can follow an effect.
+    if (watch && c.error) { // Hono does not say which function threw, so the handler may have had its effect.
       watch.fail(c.error)
       watch.isCutOff ||= c.error.status >= 500 // as after a timeout, whatever status the error handler has chosen
     }

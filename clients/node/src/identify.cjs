@@ -53,7 +53,7 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
-    parsedFingerprint: () => call.isStandard && parsedFingerprint(req, bytes, settings.maxRequest),
+    parsedFingerprint: call.isStandard && (() => parsedFingerprint(req, bytes, settings.maxRequest)),
     route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
   }

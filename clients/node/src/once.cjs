@@ -65,7 +65,7 @@ async function performOnce(client, key, fn, given = {}) {
   const { frame } = operation
   /** @type {typeof fn} */
   const run = reservation => frame.run(() => fn(reservation), canChange)
-    .then(value => checkResponse(value, frame), thrown => new ThrownRedirect(thrown))
+    .then(value => checkResponse(value, frame), thrown => new ThrownRedirect(thrown)) // which throws any other error again
   return runCall(() => perform(operation, run)).catch(error => failedResponse(error, frame))
 }
 

@@ -288,7 +288,7 @@ class Operation {
       const isRetry = record.owner?.endsWith(id.tag) || record.fingerprint === id.parsedFingerprint?.()
       // If the fingerprints are equal, the values of a guard differ.
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
-      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      // The request is the same. A parser has changed one fingerprint, for example by adding the location of an uploaded file.
       this.#changeOwner()
       return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
     }

@@ -23,7 +23,7 @@ const wrap = (handler, serve) => async (...args) => {
   if (!request?.clone) throw new TypeError('onced: a wrapped handler takes a Request first')
   const call = { request, args, req: incomingOf(request), params: await context?.params }
   return exchange(request, call, serve, watch => {
-    // An application has such a method, which turns the errors of its handlers into responses.
+    // This is probably app.fetch, which turns errors into responses before the wrapper sees them.
     if (/\bfetch$/.test(handler.name)) watch?.miss('Hono')
     return handler(...args)
   })

@@ -1,4 +1,4 @@
-// What several routes and instrumentation.js share. Next.js copies this module.
+// The routes and instrumentation.js share this module. Next.js loads it twice, so the middlewares are in globalThis.
 import { onced } from 'onced'
 import Stripe from 'stripe'
 
