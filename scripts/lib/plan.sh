@@ -39,7 +39,7 @@ releases        ci   timed   binary          e2e           ./e2e/releases
 compose         ci   timed   binary          e2e,slow      ./e2e/compose
 chaos           all  timed
 race            all  timed
-slow            all  timed   binary,npm,pip  e2e,slow      -p=1 ./e2e/checkout ./e2e/frameworks ./e2e/gateway ./e2e/manual ./e2e/mistakes ./e2e/packaging ./e2e/security
+slow            all  timed   binary,npm,pip  e2e,slow      -p=1 ./e2e/checkout ./e2e/frameworks ./e2e/gateway ./e2e/manual ./e2e/mistakes ./e2e/packaging ./e2e/security ./e2e/sizes
 libraries       all  timed   binary,npm,pip  -             -race ./gateway/grpctest ./gateway/stripetest ./redisapi/clienttest
 console         all  timed   binary,npm      -             ./console/browsertest
 site            all  timed   binary,npm-site slow          ./console/browsertest

@@ -3,6 +3,7 @@
 package rig
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"os"
@@ -35,7 +36,8 @@ func (c *Cluster) LaunchGatewayWith(g *harness.Node, block harness.Settings, url
 	settings, err := yaml.Marshal(harness.Settings{"nodes": strings.Join(urls, ","), "http_addr": g.API, "gateway": block})
 	c.Must(err)
 	c.Must(os.WriteFile(file+".yaml", settings, 0o600))
-	g.Args, g.Log = append([]string{Binary, "gateway", "--config", file + ".yaml"}, flags...), file+".log"
+	g.Args = append([]string{cmp.Or(g.Binary, Binary), "gateway", "--config", file + ".yaml"}, flags...)
+	g.Log = file + ".log"
 	c.Must(g.Process.Start())
 	c.T.Cleanup(func() {
 		if g.Kill(); c.T.Failed() {
