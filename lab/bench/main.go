@@ -40,6 +40,8 @@ func main() {
 		err = serveRaft(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == "apps":
 		err = runApps(ctx, os.Args[2:])
+	case len(os.Args) > 1 && os.Args[1] == "features":
+		err = runFeatures(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == "overload":
 		err = runOverload(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == "month":

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
@@ -140,16 +139,11 @@ func runOverload(ctx context.Context, args []string) error {
 func (c *overloadCommand) build(ctx context.Context) (err error) {
 	fmt.Fprintln(c.Progress, "preparing onced")
 	if c.commit != "" {
-		source := filepath.Join(c.Dir, "source")
-		if err := apps.Extract(ctx, c.commit, source); err != nil {
-			return fmt.Errorf("reading commit %q: %w", c.commit, err)
+		built, err := apps.BuildCommit(ctx, c.commit, c.Dir)
+		if err != nil {
+			return err
 		}
-		c.baseline = filepath.Join(c.Dir, "baseline")
-		build := exec.CommandContext(ctx, "go", "build", "-C", source, "-o", c.baseline, "./cmd/onced")
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("building commit %q: %w\n%s", c.commit, err, out)
-		}
+		c.baseline = built.Onced
 	}
 	if c.binary == "" {
 		if c.binary, err = testenv.Binary(c.Dir); err != nil {

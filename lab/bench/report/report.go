@@ -48,7 +48,7 @@ func (r *Report) Add(m Metric, system string, value float64) {
 		r.Rows = append(r.Rows, row)
 	}
 	row.Samples[system], row.Runs[system] = append(row.Samples[system], value), append(row.Runs[system], r.Run)
-	if row.Values[system] = median(row.Samples[system]); m.IsFault {
+	if row.Values[system] = Median(row.Samples[system]); m.IsFault {
 		row.Values[system] = 0
 		for _, v := range row.Samples[system] {
 			row.Values[system] += v
@@ -74,7 +74,8 @@ func (row *Row) ratios(system, other string) (ratios []float64) {
 	return ratios
 }
 
-func median(samples []float64) float64 {
+// Median returns the median of at least one sample.
+func Median(samples []float64) float64 {
 	sorted := slices.Sorted(slices.Values(samples))
 	middle := len(sorted) / 2
 	if len(sorted)%2 == 1 {
@@ -152,16 +153,19 @@ func (row *Row) cell(system string) string {
 	if row.IsFault {
 		return Number(value)
 	}
-	return spread(row.Samples[system])
+	return Spread(row.Samples[system])
 }
 
-// spread returns the median of the samples. If they differ, their range follows in parentheses.
-func spread(samples []float64) string {
+// Spread returns the median of the samples, or a dash without any. If they differ, their range follows in parentheses.
+func Spread(samples []float64) string {
+	if len(samples) == 0 {
+		return "–"
+	}
 	lowest, highest := Number(slices.Min(samples)), Number(slices.Max(samples))
 	if lowest == highest {
 		return lowest
 	}
-	return fmt.Sprintf("%s (%s–%s)", Number(median(samples)), lowest, highest)
+	return fmt.Sprintf("%s (%s–%s)", Number(Median(samples)), lowest, highest)
 }
 
 // ratio returns how many times better onced is than another system: the median of the runs' ratios.
@@ -173,7 +177,7 @@ func (row *Row) ratio(other string) string {
 	if len(ratios) == 0 || row.IsFault || row.IsContext {
 		return ""
 	}
-	return fmt.Sprintf("%.2f ×", median(ratios))
+	return fmt.Sprintf("%.2f ×", Median(ratios))
 }
 
 // Number formats a value with about three significant digits.

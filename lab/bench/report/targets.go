@@ -38,7 +38,7 @@ func (r *Report) Assess(targets []Target) {
 			samples = row.ratios(system, t.Against)
 		}
 		if len(samples) > 0 {
-			m := median(samples)
+			m := Median(samples)
 			r.Targets = append(r.Targets, Outcome{t, samples, m, row.Higher, m == t.Limit || m > t.Limit == row.Higher})
 		}
 	}
@@ -56,6 +56,6 @@ func (r *Report) writeTargets(b *strings.Builder) {
 		if t.Reached {
 			reached = "yes"
 		}
-		fmt.Fprintf(b, "| %s | %s | %d | %s %g | %s |\n", t.Name, spread(t.Samples), len(t.Samples), sign, t.Limit, reached)
+		fmt.Fprintf(b, "| %s | %s | %d | %s %g | %s |\n", t.Name, Spread(t.Samples), len(t.Samples), sign, t.Limit, reached)
 	}
 }

@@ -1,6 +1,6 @@
 // Package apps measures what protection costs an application. It runs the small shop of the directory shop in several
 // variants: bare, with Redis, with onced's middleware, and behind the gateway. docs/internals/benchmark.md describes the
-// method.
+// method. It also compares the CPU time of each of the [Features] with that of a peer.
 //
 // All variants of an application keep running, so that they stay warm, but only one receives requests at a time. A wrong
 // response or a wrong number of charges ends the measurement with an error.
@@ -38,6 +38,7 @@ type Options struct {
 	Runs     int           // number of samples for each figure
 	Duration time.Duration // how long a run measures each variant
 	WarmUp   int           // number of requests before the first run; 0 selects that of the framework
+	Builds   *Builds       // for the applications in Go and Java
 	Progress *terminal.Bar
 }
 

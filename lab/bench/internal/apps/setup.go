@@ -1,13 +1,9 @@
 package apps
 
 import (
-	"archive/zip"
-	"bytes"
 	"context"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -35,6 +31,9 @@ type setup struct {
 	cluster   *harness.Cluster
 	redisAddr string
 	processes []*harness.Process // all except the nodes
+	shopEnv   []string           // further variables for the next application
+
+	adminToken, serviceToken string // "" if the nodes need none
 }
 
 func (s *setup) close() {
@@ -79,15 +78,25 @@ func (s *setup) startVariants(ctx context.Context) ([]*variant, error) {
 	return append(variants, v), err
 }
 
-// startWithRedis starts a Redis server that keeps its keys only in memory, and the variant that uses it.
-func (s *setup) startWithRedis(ctx context.Context) (v *variant, err error) {
+// startRedis starts a Redis server that keeps its keys only in memory.
+func (s *setup) startRedis(ctx context.Context) (redis *harness.Process, err error) {
 	if s.redisAddr, err = harness.FreeAddr(); err != nil {
 		return nil, err
 	}
 	host, port, _ := net.SplitHostPort(s.redisAddr)
-	redis := &harness.Process{Args: []string{"redis-server", "--bind", host, "--port", port, "--dir", s.Dir, "--save", ""}}
+	redis = &harness.Process{Args: []string{"redis-server", "--bind", host, "--port", port, "--dir", s.Dir, "--save", "",
+		"--maxmemory", "1gb", "--maxmemory-policy", "volatile-ttl"}}
 	if err := s.start(ctx, redis, s.redisAddr); err != nil {
 		return nil, fmt.Errorf("starting Redis (Debian: apt-get install redis-server): %w", err)
+	}
+	return redis, nil
+}
+
+// startWithRedis starts Redis, and the variant that uses it.
+func (s *setup) startWithRedis(ctx context.Context) (*variant, error) {
+	redis, err := s.startRedis(ctx)
+	if err != nil {
+		return nil, err
 	}
 	shop, err := s.startShop(ctx, s.name, byRedis, root())
 	if err != nil {
@@ -124,6 +133,10 @@ func (s *setup) startGateways(ctx context.Context, shop *shop) ([]*variant, erro
 // startCluster starts nodes with default settings. They have gateways unless upstream is empty.
 func (s *setup) startCluster(ctx context.Context, upstream string) (err error) {
 	s.cluster, err = harness.NewCluster(harness.ClusterOptions{Binary: s.Onced, Dir: s.Dir, Count: s.Nodes, Configure: func(n *harness.Node) {
+		n.Settings["redis_addr"] = n.Redis
+		if s.adminToken != "" {
+			n.Token, n.Settings["no_auth"], n.Settings["tokens_file"] = s.adminToken, false, s.tokensFile()
+		}
 		if upstream != "" {
 			n.Settings["gateway"] = map[string]any{
 				"addr": n.Gateway, "upstream": upstream, "account": "header:" + system.AccountHeader,
@@ -173,29 +186,4 @@ func (s *setup) start(ctx context.Context, p *harness.Process, addr string) erro
 		}
 		return conn.Close()
 	})
-}
-
-// ExtractClients writes the Node.js and Python clients of a commit to dir, for Options.Baseline.
-func ExtractClients(ctx context.Context, commit, dir string) error {
-	if err := Extract(ctx, commit, dir, "clients/node", "clients/python/src"); err != nil {
-		return fmt.Errorf("reading the clients of commit %q: %w", commit, err)
-	}
-	return nil
-}
-
-// Extract writes the given paths of a commit to dir, or all files if none are given.
-func Extract(ctx context.Context, commit, dir string, paths ...string) error {
-	var stderr bytes.Buffer
-	git := exec.CommandContext(ctx, "git", "-C", root(), "archive", "--format=zip", "--", commit)
-	git.Args = append(git.Args, paths...)
-	git.Stderr = &stderr
-	archive, err := git.Output()
-	if err != nil {
-		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.Bytes()))
-	}
-	files, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
-	if err != nil {
-		return err
-	}
-	return os.CopyFS(dir, files)
 }

@@ -34,6 +34,10 @@ type variant struct {
 	client     *fasthttp.HostClient
 	keys       harness.Data
 	sent       int // number of keys used
+
+	hasOrders               bool              // the path of a charge names its order
+	requestEnd, responseEnd string            // further fields of the JSON
+	other                   func(i int) error // sends another kind of request instead of a new charge; can be nil
 }
 
 func newVariant(name string, p protection, addr string, shop *shop, stores []int) *variant {
@@ -47,12 +51,16 @@ func (v *variant) charge(i, wantStatus int) error {
 	request, response := fasthttp.AcquireRequest(), fasthttp.AcquireResponse()
 	defer fasthttp.ReleaseRequest(request)
 	defer fasthttp.ReleaseResponse(response)
-	request.SetRequestURI("http://" + v.client.Addr + "/charge")
+	path := "/charge"
+	if v.hasOrders {
+		path = fmt.Sprintf("/orders/%d/charge", i)
+	}
+	request.SetRequestURI("http://" + v.client.Addr + path)
 	request.Header.SetMethod(http.MethodPost)
 	request.Header.SetContentType("application/json")
 	request.Header.Set("Idempotency-Key", v.keys.Key(i))
 	request.Header.Set(system.AccountHeader, fmt.Sprintf("customer-%d", i%accounts))
-	request.SetBodyString(fmt.Sprintf(`{"amount":%d}`, i))
+	request.SetBodyString(fmt.Sprintf(`{"amount":%d%s}`, i, v.requestEnd))
 	if err := v.client.DoTimeout(request, response, timeout); err != nil {
 		return fmt.Errorf("request %d: %w", i, err)
 	}
@@ -60,8 +68,8 @@ func (v *variant) charge(i, wantStatus int) error {
 	if response.StatusCode() != wantStatus {
 		return fmt.Errorf("request %d: status %d instead of %d: %q", i, response.StatusCode(), wantStatus, body)
 	}
-	if wantStatus == http.StatusCreated && string(body) != fmt.Sprintf(`{"amount":%d,"note":"%s"}`, i, note) {
-		return fmt.Errorf("request %d: wrong response %q", i, body)
+	if wantStatus == http.StatusCreated && string(body) != fmt.Sprintf(`{"amount":%d,"note":"%s"%s}`, i, note, v.responseEnd) {
+		return fmt.Errorf("request %d: wrong response %.500q", i, body)
 	}
 	return nil
 }
@@ -72,17 +80,21 @@ func (v *variant) send(ctx context.Context, o harness.LoadOptions) ([]time.Durat
 	defer fail(nil)
 	var count atomic.Int64 // harness.RunLoad can skip numbers at the end, but verifyRetries needs consecutive ones
 	latencies := make([][]time.Duration, o.Callers)
+	request := v.other
+	if request == nil {
+		request = func(i int) error { return v.charge(i, http.StatusCreated) }
+		defer func() { v.shop.charges += int(count.Load()) }()
+	}
 	harness.RunLoad(ctx, o, func(_ context.Context, caller, _ int) error {
 		i := v.sent + int(count.Add(1)) - 1
 		start := time.Now()
-		if err := v.charge(i, http.StatusCreated); err != nil {
+		if err := request(i); err != nil {
 			fail(v.explain(err))
 		}
 		latencies[caller] = append(latencies[caller], time.Since(start))
 		return nil
 	})
 	v.sent += int(count.Load())
-	v.shop.charges += int(count.Load())
 	return slices.Concat(latencies...), context.Cause(ctx)
 }
 
@@ -105,6 +117,9 @@ func (v *variant) endTurn() error {
 
 // verifyRetries repeats the last requests. They must run again if and only if the variant is unprotected.
 func (v *variant) verifyRetries() error {
+	if v.other != nil {
+		return nil
+	}
 	status := http.StatusCreated
 	if v.protection == byRedis {
 		status = http.StatusConflict
