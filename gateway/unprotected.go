@@ -29,6 +29,8 @@ const (
 	minPassIdle = 30 * time.Second
 	// passWriteTimeout is how long a client may stall while it receives the response to an unprotected request.
 	passWriteTimeout = time.Minute
+	// headerDelay is how long the headers of a response with a known length wait for its body, so that both share a packet.
+	headerDelay = 5 * time.Millisecond
 )
 
 // pass streams an unprotected request to the upstream and the response to the client.
@@ -74,7 +76,8 @@ func (g *Gateway) newProxy(cfg *activeConfig) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite:       cfg.rewrite,
 		Transport:     g.upstream,
-		FlushInterval: -1, // immediately
+		FlushInterval: headerDelay,
+		BufferPool:    copyBuffers{},
 		ModifyResponse: func(r *http.Response) error {
 			r.Header.Del(protect.OutcomeHeader)
 			g.watchPassedCookie(cfg, r)
@@ -84,6 +87,16 @@ func (g *Gateway) newProxy(cfg *activeConfig) *httputil.ReverseProxy {
 		ErrorLog:     slog.NewLogLogger(g.Logger.Handler(), slog.LevelDebug),
 	}
 }
+
+// copyBuffers is the proxy's pool of buffers.
+type copyBuffers struct{}
+
+type copyBuffer = [32 << 10]byte
+
+var freeCopyBuffers = sync.Pool{New: func() any { return new(copyBuffer) }}
+
+func (copyBuffers) Get() []byte  { return freeCopyBuffers.Get().(*copyBuffer)[:] }
+func (copyBuffers) Put(b []byte) { freeCopyBuffers.Put((*copyBuffer)(b)) }
 
 // rewrite prepares an unprotected request for the upstream.
 func (cfg *activeConfig) rewrite(p *httputil.ProxyRequest) {
@@ -242,7 +255,7 @@ func (w passWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Write implements http.ResponseWriter.
+// Write implements http.ResponseWriter. It sends p at once, because the upstream can pause or fail afterward.
 func (w passWriter) Write(p []byte) (int, error) {
 	if grpcwire.Is(w.Header()) {
 		w.stream.message.Scan(p)
@@ -250,7 +263,11 @@ func (w passWriter) Write(p []byte) (int, error) {
 	}
 	w.rc.SetWriteDeadline(time.Now().Add(passWriteTimeout))
 	defer w.rc.SetWriteDeadline(time.Time{}) // the upstream can pause for any length of time
-	return w.ResponseWriter.Write(p)
+	n, err := w.ResponseWriter.Write(p)
+	if err != nil {
+		return n, err
+	}
+	return n, w.rc.Flush()
 }
 
 // FlushError is used by http.ResponseController.

@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	dialTimeout         = 10 * time.Second
-	tlsTimeout          = 10 * time.Second // of a handshake
-	continueTimeout     = time.Second      // how long a body waits for 100 Continue
-	maxResponseHead     = 256 << 10        // status line and headers, in bytes
-	streamBuffer        = 1 << 20          // bytes of an HTTP/2 response that wait for a slow client
-	pingInterval        = 30 * time.Second // on an HTTP/2 connection that receives nothing
-	pingTimeout         = 15 * time.Second
-	idleTimeout         = 30 * time.Second
+	dialTimeout     = 10 * time.Second
+	tlsTimeout      = 10 * time.Second // of a handshake
+	continueTimeout = time.Second      // how long a body waits for 100 Continue
+	maxResponseHead = 256 << 10        // status line and headers, in bytes
+	streamBuffer    = 1 << 20          // bytes of an HTTP/2 response that wait for a slow client
+	pingInterval    = 30 * time.Second // on an HTTP/2 connection that receives nothing
+	pingTimeout     = 15 * time.Second
+	idleTimeout     = 30 * time.Second
+	// idleConnsPerAddress is low, because an idle connection occupies a worker of some servers, such as Apache's prefork.
+	// A protected request needs another one.
 	idleConnsPerAddress = 64
 )
 
@@ -47,7 +49,7 @@ type Client struct {
 // NewClient returns a Client that connects with dial, or over TCP if dial is nil.
 func NewClient(dial DialFunc) *Client {
 	if dial == nil {
-		dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}).DialContext
+		dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second, Control: freePortOnClose}).DialContext
 	}
 	c := &Client{dial: dial}
 	protocols := func(http1, http2, h2c bool) *http.Protocols {
@@ -104,14 +106,10 @@ func (e *NotSentError) Unwrap() error { return e.err }
 // ErrNeedsHTTP2 is the cause of a NotSentError for a protected gRPC call.
 var ErrNeedsHTTP2 = errors.New("gRPC requires HTTP/2: set the gateway's upstream to h2c://HOST:PORT, or to an https:// service with HTTP/2")
 
-// RoundTrip implements http.RoundTripper for requests that are not protected.
+// RoundTrip implements http.RoundTripper for requests that are not protected. It never repeats a write.
 func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
-	switch r.Method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
-	default:
-		if !sentOnce(r) {
-			return c.sendAlone(r, false, nil)
-		}
+	if isRepeatableWrite(r) {
+		return c.sendAlone(r, false, nil)
 	}
 	transport, r := c.transportFor(r)
 	return sendPooled(transport, r, nil)
@@ -137,6 +135,17 @@ func (c *Client) Send(r *http.Request, reuse bool, ready func() error) (*http.Re
 // be read again.
 func sentOnce(r *http.Request) bool {
 	return r.Body != nil && r.Body != http.NoBody && r.GetBody == nil
+}
+
+// isRepeatableWrite reports whether r is a write that Go's transport would repeat after the upstream may have processed
+// it. The transport takes a key as the permission for that.
+func isRepeatableWrite(r *http.Request) bool {
+	switch r.Method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return false
+	}
+	hasKey := r.Header["Idempotency-Key"] != nil || r.Header["X-Idempotency-Key"] != nil
+	return hasKey && !sentOnce(r)
 }
 
 // transportFor returns the transport for r, and r with a URL scheme that the transport accepts.

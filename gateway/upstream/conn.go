@@ -22,11 +22,10 @@ type conn struct {
 	secure bool
 	sent   atomic.Int64 // bytes that calls of Write have sent over the network
 
-	mu         sync.Mutex
-	requests   int      // sent on this connection
-	sniffing   bool     // Read copies to head until the head is complete
-	head       []byte   // of the response, as far as it has arrived
-	connection []string // the values of the response's Connection header
+	mu       sync.Mutex
+	requests int    // sent on this connection
+	sniffing bool   // Read copies to head until the head is complete
+	head     []byte // of the response, as far as it has arrived
 }
 
 // socket is a network connection that counts the bytes written to it and remembers its end.
@@ -152,7 +151,7 @@ func (c *conn) Read(p []byte) (int, error) {
 
 var endOfHead = regexp.MustCompile(`\n\r?\n`)
 
-// sniff reads the Connection header of the response from the next bytes of its head.
+// sniff adds the next bytes to the head of the response.
 func (c *conn) sniff(b []byte) {
 	c.head = append(c.head, b...)
 	for {
@@ -161,12 +160,8 @@ func (c *conn) sniff(b []byte) {
 			c.sniffing = len(c.head) <= maxResponseHead
 			return
 		}
-		in := textproto.NewReader(bufio.NewReaderSize(bytes.NewReader(c.head[:end[1]]), end[1]))
-		status, _ := in.ReadLine()
-		header, _ := in.ReadMIMEHeader() // net/http reports errors
-		c.connection = header["Connection"]
-		if len(status) < len("HTTP/1.1 1") || status[len("HTTP/1.1 ")] != '1' {
-			c.sniffing, c.head = false, nil
+		if end[0] < len("HTTP/1.1 1") || c.head[len("HTTP/1.1 ")] != '1' {
+			c.sniffing, c.head = false, c.head[:end[1]]
 			return
 		}
 		c.head = c.head[end[1]:] // another head follows a 1xx response
@@ -178,7 +173,7 @@ func (c *conn) begin() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.requests++
-	c.sniffing, c.head, c.connection = true, nil, nil
+	c.sniffing, c.head = true, nil
 	discardOnClose(c.socket.Conn, true)
 	return c.requests
 }
@@ -204,10 +199,15 @@ func (c *conn) complete(resp *http.Response) {
 	if resp.ContentLength < 0 && len(resp.TransferEncoding) == 0 && resp.Request.Method != http.MethodHead {
 		resp.Body = untilClose{resp.Body, c}
 	}
+	if !resp.Close {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.connection) > 0 {
-		resp.Header["Connection"] = c.connection
+	in := textproto.NewReader(bufio.NewReader(bytes.NewReader(c.head)))
+	_, _ = in.ReadLine() // net/http has reported any error
+	if header, _ := in.ReadMIMEHeader(); header["Connection"] != nil {
+		resp.Header["Connection"] = header["Connection"]
 	}
 }
 

@@ -9,6 +9,7 @@
 //
 //   - A request with side effects is sent at most once. Go's transport retries some requests on its
 //     own, so they get a connection of their own (see [Client.Send]).
+//   - On Linux, a closed connection does not hold on to its port.
 //   - Headers that belong to a single connection are never forwarded, in either direction ([EndToEnd]).
 //   - [HasMarkedEnd] detects a response that ends when its connection closes, because it may be truncated.
 package upstream

@@ -125,9 +125,11 @@ func forwardedElement(client, host, proto string) string {
 	return element
 }
 
+var quotedEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
 func tokenOrQuoted(s string) string {
 	if httpguts.ValidHeaderFieldName(s) { // header names are tokens
 		return s
 	}
-	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(s) + `"`
+	return `"` + quotedEscapes.Replace(s) + `"`
 }
