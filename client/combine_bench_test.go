@@ -41,7 +41,7 @@ func BenchmarkCombinedPairs(b *testing.B) {
 	record := onced.Record{ID: keyOf(rand.Text()), State: onced.StateCompleted, Token: 1, Attempt: 1, Owner: rand.Text(), CreatedAt: 1, CompletedAt: 1, ExpiresAt: 1}
 	transport := &http.Transport{}
 	transport.RegisterProtocol("http", canned{
-		`{"status":201,` + string(wire.EncodeReserveResult(onced.ReserveResult{Record: record})[1:]),
+		`{"status":201,` + string(wire.EncodeReserveResult(onced.ReserveResult{Record: record}, wire.TextBody)[1:]),
 		`{"status":200,` + string(wire.EncodeRecord(record)[1:]),
 	})
 	c, err := client.New(client.Config{Nodes: threeNodes, Transport: transport})

@@ -37,6 +37,26 @@ func batchOf(operations ...string) string {
 	return `{"operations":[` + strings.Join(operations, ",") + `]}`
 }
 
+// TestReplayInBase64 verifies that only a caller that asks for it gets a text in base64.
+func TestReplayInBase64(t *testing.T) {
+	l := newLife(t)
+	l.call("POST", "/v1/keys/done/reserve", `{"fingerprint":"f"}`, 201, nil)
+	l.call("POST", "/v1/keys/done/complete", `{"token":1,"response":{"status":201,"body":"hi"}}`, 200, nil)
+	for path, body := range map[string]string{
+		"/v1/keys/done/reserve": `{"fingerprint":"f"}`,
+		"/v1/batch":             batchOf(`{"op":"reserve","key":"done","fingerprint":"f"}`),
+	} {
+		for form, want := range map[string]string{"": `"body":"hi"`, "other": `"body":"hi"`, "base64": `"body_base64":"aGk="`} {
+			w, r := httptest.NewRecorder(), httptest.NewRequest("POST", path, strings.NewReader(body))
+			r.Header.Set("Onced-Body", form)
+			l.handler.ServeHTTP(w, r)
+			if !strings.Contains(w.Body.String(), want) {
+				t.Errorf("%s with %q: got %s, want %s", path, form, w.Body, want)
+			}
+		}
+	}
+}
+
 // TestBatch verifies that each operation has the result of the individual call.
 func TestBatch(t *testing.T) {
 	l := newLife(t)

@@ -41,7 +41,7 @@ func (c *call) reserve() error {
 	}
 	c.auditRead("reserve", c.id, result.Record)
 	status, outcome := reserveStatus(result)
-	c.reply(status, outcome, wire.EncodeReserveResult(result))
+	c.reply(status, outcome, c.encodeReserved(result))
 	return nil
 }
 
@@ -79,6 +79,10 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 }
 
 var errOrderRole = onced.Problemf(onced.CodeForbidden, `"pays" requires a token with the role gateway, because an order spans all accounts`)
+
+func (c *call) encodeReserved(r onced.ReserveResult) []byte {
+	return wire.EncodeReserveResult(r, wire.BodyForm(c.r.Header.Get(wire.BodyHeader)))
+}
 
 func reserveStatus(r onced.ReserveResult) (status int, outcome string) {
 	switch {

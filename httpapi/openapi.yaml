@@ -55,7 +55,7 @@ tags:
 
 paths:
   /v1/keys/{key}/reserve:
-    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}, {$ref: '#/components/parameters/bodyForm'}]
     post:
       operationId: reserve
       tags: [holder]
@@ -906,7 +906,7 @@ paths:
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/batch:
-    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}]
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}, {$ref: '#/components/parameters/cluster'}, {$ref: '#/components/parameters/bodyForm'}]
     post:
       operationId: batch
       tags: [holder]
@@ -1290,6 +1290,12 @@ components:
         of a service's token, and a change of all tenants or gaps require it. An import of an export can use `*` (§3.22).
       schema: {type: string}
       example: default
+    bodyForm:
+      name: Onced-Body
+      in: header
+      description: With `base64`, the replays of a reserve or a batch have `body_base64`, which is faster for a large body.
+      schema: {type: string}
+      example: base64
     requestID:
       name: X-Request-Id
       in: header

@@ -185,6 +185,7 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	hr.GetBody = nil // prevents net/http from sending the request again
 	if body != nil {
 		hr.Header.Set("Content-Type", "application/json")
+		hr.Header.Set(wire.BodyHeader, string(wire.Base64Body))
 	}
 	if token := *c.token.Load(); token != "" {
 		hr.Header.Set("Authorization", "Bearer "+token)

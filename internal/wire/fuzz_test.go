@@ -89,7 +89,7 @@ func FuzzResponse(f *testing.F) {
 		if err != nil || !got.Response.Equal(&want) {
 			t.Errorf("record: %+v, %v", got.Response, err)
 		}
-		replay, err := DecodeReserveResult(EncodeReserveResult(onced.ReserveResult{Replayed: true, Record: rec}), id)
+		replay, err := DecodeReserveResult(EncodeReserveResult(onced.ReserveResult{Replayed: true, Record: rec}, TextBody), id)
 		if err != nil || !replay.Record.Response.Equal(&want) {
 			t.Errorf("replay: %+v, %v", replay.Record.Response, err)
 		}

@@ -35,8 +35,19 @@ type responseBody struct {
 	Reference   string  `json:"reference,omitzero"`
 }
 
-// newResponse returns r with its body as text, or as base64 if it is not valid UTF-8.
-func newResponse(r *onced.Response) *responseBody {
+// BodyForm is how the JSON of a stored response has its body.
+type BodyForm string
+
+const (
+	// TextBody is a string, or base64 if the body is not valid UTF-8.
+	TextBody BodyForm = ""
+	// Base64Body is several times faster to write and to read than a string with escapes, and its length is predictable.
+	Base64Body BodyForm = "base64"
+	// BodyHeader has the form that a caller wants for replays. A node of 1.3.0 ignores it.
+	BodyHeader = "Onced-Body"
+)
+
+func newResponse(r *onced.Response, form BodyForm) *responseBody {
 	if r == nil {
 		return nil
 	}
@@ -46,25 +57,11 @@ func newResponse(r *onced.Response) *responseBody {
 	}
 	switch {
 	case r.BodyOmitted:
-	case utf8.Valid(r.Body):
+	case len(r.Body) == 0, form != Base64Body && utf8.Valid(r.Body):
 		text := string(r.Body)
 		b.Body = &text
 	default:
 		b.BodyBase64 = r.Body
-	}
-	return b
-}
-
-// newShortResponse is like newResponse, but also uses base64 if escapes would make the text longer. It is
-// for requests, because the API limits their length.
-func newShortResponse(r *onced.Response) *responseBody {
-	b := newResponse(r)
-	if b == nil || b.Body == nil {
-		return b
-	}
-	quoted, _ := jsontext.AppendQuote(nil, *b.Body)
-	if len(quoted)-len(`""`) > base64.StdEncoding.EncodedLen(len(r.Body)) {
-		b.Body, b.BodyBase64 = nil, r.Body
 	}
 	return b
 }

@@ -75,7 +75,7 @@ func newRecord(r onced.Record) *recordBody {
 		}
 		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.RouteDigest, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
-			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
+			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response, TextBody),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
 			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject),
 			r.OrderStatus, r.Unconfirmed, 0}
@@ -204,7 +204,7 @@ type replayResult struct {
 }
 
 // EncodeReserveResult returns the response to a reserve call.
-func EncodeReserveResult(r onced.ReserveResult) []byte {
+func EncodeReserveResult(r onced.ReserveResult, form BodyForm) []byte {
 	record := r.Record
 	if r.Question != nil {
 		return encode(reserveResult{Outcome: "lookup", Question: new(newQuestion(*r.Question))})
@@ -212,7 +212,7 @@ func EncodeReserveResult(r onced.ReserveResult) []byte {
 	if r.Replayed {
 		return encode(replayResult{
 			Outcome: "replayed", Replayed: true, Owner: record.Owner,
-			Replay: replay{newResponse(record.Response), record.CompletedAt, record.ExpiresAt},
+			Replay: replay{newResponse(record.Response, form), record.CompletedAt, record.ExpiresAt},
 		})
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{

@@ -53,13 +53,15 @@ func TestEncodedResults(t *testing.T) {
 		name      string
 		got, want string
 	}{
-		{"reserved", string(EncodeReserveResult(onced.ReserveResult{Record: running})),
+		{"reserved", string(EncodeReserveResult(onced.ReserveResult{Record: running}, TextBody)),
 			`{"outcome":"reserved","replayed":false,"repeated":false,"key":"k/1","token":6,"owner":"o","attempt":1,"lease":"30s","lease_expires_at":"2023-11-14T22:13:50.000Z"}`},
-		{"taken over", string(EncodeReserveResult(onced.ReserveResult{Record: checkpointed, Repeated: true})),
+		{"taken over", string(EncodeReserveResult(onced.ReserveResult{Record: checkpointed, Repeated: true}, TextBody)),
 			`{"outcome":"reserved","replayed":false,"repeated":true,"key":"k/1","token":6,"owner":"o","attempt":1,"lease":"30s","lease_expires_at":"2023-11-14T22:13:50.000Z","checkpoint":{"a":1}}`},
-		{"replayed", string(EncodeReserveResult(onced.ReserveResult{Record: completed, Replayed: true})),
+		{"replayed", string(EncodeReserveResult(onced.ReserveResult{Record: completed, Replayed: true}, TextBody)),
 			`{"outcome":"replayed","replayed":true,"response":{"status":201,"headers":[["A","b"]],"body":"hi"},"completed_at":"2023-11-14T22:13:20.005Z","expires_at":"2023-11-15T22:13:20.005Z","owner":"o"}`},
-		{"replayed, omitted", string(EncodeReserveResult(onced.ReserveResult{Record: omitted, Replayed: true})),
+		{"replayed in base64", string(EncodeReserveResult(onced.ReserveResult{Record: completed, Replayed: true}, Base64Body)),
+			`{"outcome":"replayed","replayed":true,"response":{"status":201,"headers":[["A","b"]],"body_base64":"aGk="},"completed_at":"2023-11-14T22:13:20.005Z","expires_at":"2023-11-15T22:13:20.005Z","owner":"o"}`},
+		{"replayed, omitted", string(EncodeReserveResult(onced.ReserveResult{Record: omitted, Replayed: true}, TextBody)),
 			`{"outcome":"replayed","replayed":true,"response":{"status":200,"headers":[],"body_omitted":true,"reference":"r"},"completed_at":"2023-11-14T22:13:20.005Z","expires_at":"2023-11-15T22:13:20.005Z","owner":"o"}`},
 		{"renewed", string(EncodeRenewResult(running)), `{"lease_expires_at":"2023-11-14T22:13:50.000Z"}`},
 		{"record running", string(EncodeRecord(running)),
@@ -92,7 +94,7 @@ func TestDecodedResults(t *testing.T) {
 		Lease: time.Second, LeaseExpiresAt: at, Checkpoint: []byte(`[1,2]`)}}
 	replayed := onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, CompletedAt: at, ExpiresAt: at + 1, Response: completed.Response}}
 	for _, want := range []onced.ReserveResult{reserved, replayed} {
-		got, err := DecodeReserveResult(EncodeReserveResult(want), id)
+		got, err := DecodeReserveResult(EncodeReserveResult(want, TextBody), id)
 		if diff := cmp.Diff(want, got); err != nil || diff != "" {
 			t.Errorf("%v\n%s", err, diff)
 		}

@@ -71,7 +71,7 @@ func newItem(i admin.Item) itemBody {
 		Route: i.Route, Request: i.Request,
 		CreatedAt: eventTime{i.CreatedAt}, CompletedAt: eventTime{i.CompletedAt}, ExpiresAt: expiryTime{i.ExpiresAt},
 		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
-		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
+		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response, TextBody),
 		Subject: newSubject(i.Subject), ErasedLabels: erasedLabels(i.Subject), Declined: i.Declined, Allowed: i.Allowed, OrderStatus: i.OrderStatus,
 		Checked: i.Checked, Operation: i.Operation,
 	}
@@ -87,15 +87,12 @@ func newItem(i admin.Item) itemBody {
 	return b
 }
 
-// newShortItem is like newItem, but also uses base64 if escapes would make a text longer, because the API limits the length
-// of an import.
-func newShortItem(i admin.Item) itemBody {
+// newBase64Item is like newItem, but uses base64, because escapes could make an import exceed the API's limit.
+func newBase64Item(i admin.Item) itemBody {
 	b := newItem(i)
-	b.Response = newShortResponse(i.Response)
-	if b.Value != nil {
-		if short := newShortResponse(&onced.Response{Body: []byte(*b.Value)}); short.Body == nil {
-			b.Value, b.ValueBase64 = nil, short.BodyBase64
-		}
+	b.Response = newResponse(i.Response, Base64Body)
+	if b.Value != nil && *b.Value != "" {
+		b.Value, b.ValueBase64 = nil, []byte(*b.Value)
 	}
 	return b
 }
@@ -169,7 +166,7 @@ type importBody struct {
 
 // EncodeImport returns the body of an import. It has no MaxKeys.
 func EncodeImport(r admin.ImportRequest) []byte {
-	return encode(importBody{newItems(r.Items, newShortItem), r.Routes})
+	return encode(importBody{newItems(r.Items, newBase64Item), r.Routes})
 }
 
 // DecodeImport decodes the body of an import. It does not validate the request.
