@@ -152,7 +152,9 @@ check_bench() {
 	want_setup npm 'the applications' && want_setup pip 'the applications' || return 0
 	has redis-server || { skip_part 'the applications' "$(absent redis-server redis-server)"; return; }
 	./run apps --nodes 1 --runs 1 --callers 4 --duration 100ms --warm-up 32 --out "$scratch/bench" &&
-		./run apps --nodes 1 --only express --memory 100
+		./run apps --nodes 1 --only express --memory 100 || return
+	need_java
+	./run features --nodes 1 --runs 1 --duration 100ms --out "$scratch/bench"
 }
 
 check_release() {

@@ -98,3 +98,15 @@ func TestCPUTimeAgreesWithGetrusage(t *testing.T) {
 		t.Errorf("got %s and %v, want %s to %s", got, err, least, most)
 	}
 }
+
+func TestRowNamesAMissedTarget(t *testing.T) {
+	f := Feature{Name: "once", Peer: "Plain calls", Target: 3, subject: side{items: 1}}
+	for want, after := range map[string][]float64{
+		"| once | Plain calls | – | 3 (2–9) | 3 | 50 |\n":          {2, 3, 9},
+		"| once | Plain calls | – | 4 (2–9) | 3 (missed) | 50 |\n": {2, 4, 9},
+	} {
+		if got := (Ratios{Feature: f, After: after, Micros: []float64{50 * workerCalls}}).Row(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
