@@ -8,7 +8,8 @@ import hashlib
 import hmac
 import json
 import re
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from ._responses import _values
@@ -107,42 +108,72 @@ def _parse_media_type(lines) -> tuple[str, dict[str, str]]:
     return kind, parameters
 
 
-class _Number(str):
-    """A number in JSON, as written."""
+class _Memo(dict[Any, bytes]):
+    """Remembers some results of a function. A lookup is several times faster than a call through lru_cache."""
+
+    def __init__(self, compute: Callable[[Any], bytes]) -> None:
+        self.compute = compute
+
+    def __missing__(self, key: Any) -> bytes:
+        if len(self) > 1024:
+            self.clear()
+        return self.setdefault(key, self.compute(key))
 
 
-def _canonical_json(body) -> bytes | None:
+_LENGTHS = _Memo(_number)
+_CONSTANT_TAGS = {True: b"t", False: b"f", None: b"z"}
+
+
+def _canonical_json(body: bytes) -> bytearray | None:
     """Returns an encoding that is the same for two texts with the same meaning. Returns None if the body is not valid
     JSON, repeats a member, or is nested too deeply."""
 
-    def encode(value, depth):
-        if depth > 128:
-            raise ValueError("nested too deeply")
-        if isinstance(value, _Number):
-            return b"n" + _part(value)
-        if isinstance(value, str):
-            return b"s" + _part(value.encode())
-        if isinstance(value, list):
-            return b"[" + _number(len(value)) + b"".join(encode(element, depth + 1) for element in value)
-        if isinstance(value, tuple):  # the members of an object
-            members = sorted((name.encode(), member) for name, member in value)
-            encoded = (_part(name) + encode(member, depth + 1) for name, member in members)
-            return b"{" + _number(len(members)) + b"".join(encoded)
-        return {True: b"t", False: b"f", None: b"z"}[value]
-
-    def members(pairs):
-        if len({name for name, _ in pairs}) < len(pairs):
+    def members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        if len(by_name := dict(pairs)) < len(pairs):
             raise ValueError("repeated member")
-        return tuple(pairs)
+        return by_name
 
-    def reject(constant):
+    def reject(constant: str) -> None:
         raise ValueError(constant)  # such as NaN
 
+    out = bytearray()
     try:
-        return encode(json.loads(body.decode(), parse_int=_Number, parse_float=_Number, parse_constant=reject,
-                                 object_pairs_hook=members), 0)
+        # Equal integers share one object, as small ones do without a hook.
+        value = json.loads(body.decode(), parse_int=functools.lru_cache(2048)(str.encode), parse_float=str.encode,
+                           parse_constant=reject, object_pairs_hook=members)
+        _write_values(out, [value], _Memo(lambda name: _part(name.encode())), 0)
     except (ValueError, RecursionError):
         return None
+    return out
+
+
+def _write_values(out: bytearray, values: Any, names: _Memo, depth: int) -> None:
+    """Appends the elements of a list, or the members of a dict. In them, a number is its bytes as written.
+    One loop handles all types, because a call would cost more than most values."""
+    if depth > 128:
+        raise ValueError("nested too deeply")
+    is_object = type(values) is dict
+    for value in sorted(values) if is_object else values:  # Code points have the same order as their UTF-8.
+        if is_object:
+            out += names[value]
+            value = values[value]
+        kind = type(value)
+        if kind is str:
+            value = value.encode()
+            out += b"s"
+            out += _LENGTHS[len(value)]
+            out += value
+        elif kind is bytes:
+            out += b"n"
+            out += _LENGTHS[len(value)]
+            out += value
+        elif kind is list or kind is dict:
+            out += b"[" if kind is list else b"{"
+            out += _LENGTHS[len(value)]
+            if value:
+                _write_values(out, value, names, depth + 1)
+        else:
+            out += _CONSTANT_TAGS[value]
 
 
 class _Part(NamedTuple):

@@ -32,7 +32,8 @@ def _check_plain(value: Any, path: str) -> None:
         for name, member in value.items():
             if not isinstance(name, str):
                 raise _invalid_input(f"{path} has a key of type {type(name).__name__}; expected a string")
-            _check_plain(member, f"{path}[{name!r:.40}]")
+            if not isinstance(member, (str, int)):  # Making a path for each member would take most of the time.
+                _check_plain(member, f"{path}[{name!r:.40}]")
     elif isinstance(value, list) or type(value) is tuple:
         for index, element in enumerate(value):
             _check_plain(element, f"{path}[{index}]")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import marshal
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +17,9 @@ _RISK = "so other values get the first result; pass a dict with all values that 
 def _request_json(request: Any, log: logging.Logger) -> str:
     """Returns the text that the fingerprint of a request is made of, and warns of what that lacks."""
     text, _ = _to_json(request, lambda lack, _: _warn_once(log, ("request", lack), f"request has {lack}, {_RISK}"))
+    with contextlib.suppress(Exception):
+        marshal.dumps(request)  # It refuses all but the built-in types, and is much faster than the search below.
+        return text
     with contextlib.suppress(Exception):  # A warning must not stop the call.
         for part, kind, _ in _dumped_parts(request):
             if lost := _uncompared_names(part, kind):
