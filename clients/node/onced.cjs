@@ -37,6 +37,7 @@ if (isEdge || !Map.prototype.getOrInsert) {
 const loadBuiltin = process.getBuiltinModule
 
 const { AsyncLocalStorage, AsyncResource } = loadBuiltin('node:async_hooks')
+const { isUtf8 } = loadBuiltin('node:buffer')
 const cluster = loadBuiltin('node:cluster')
 const { createHash, createHmac, createSecretKey, randomUUID } = loadBuiltin('node:crypto')
 const diagnostics = loadBuiltin('node:diagnostics_channel')
@@ -391,9 +392,9 @@ function completion({ outcome, reason, stop, status, headers = {}, body = '', bo
     for (const one of Array.isArray(value) ? value : [value]) response.headers.push([titleCase(name), String(one)])
   }
   if (body_omitted) return { response: { ...response, body_omitted } }
+  if (typeof body === 'string') return { response: { ...response, body: body.toWellFormed() } }
   const bytes = Buffer.from(body)
-  const text = bytes.toString()
-  if (Buffer.from(text).equals(bytes)) response.body = text
+  if (isUtf8(bytes)) response.body = bytes.toString()
   else response.body_base64 = bytes.toString('base64')
   return { response }
 }
@@ -1550,9 +1551,11 @@ class Batches {
     // A node pauses before it repeats a reserve with an answer. And only the account may choose the tenant.
     if (fields.pays?.answer || 'tenant' in fields) return
     if (parseFloat(fields.lease) < minBatchedTimeout) return
+    const max = fields.response ? 16 << 10 : 1 << 10 // A node applies max_request_bytes only to single calls.
+    if (fields.response?.body?.length > max) return // This saves encoding it twice.
     const json = JSON.stringify(fields)
     if (json === '{}') return // It lacks its token.
-    if (Buffer.byteLength(json) > (fields.response ? 16 << 10 : 1 << 10)) return // A node applies max_request_bytes only to single calls.
+    if (Buffer.byteLength(json) > max) return
     const name = accountOf(account)
     const head = JSON.stringify({ op, key, scope: String(scope || ''), tenant: name ? tenantOf(name) : undefined })
     const text = `${head.slice(0, -1)},${json.slice(1)}`
@@ -1821,7 +1824,7 @@ const utf8 = text => /^[ -~]*$/.test(text) ? text : Buffer.from(text).toString('
 const fromUTF8 = bytes => Buffer.from(bytes, 'latin1').toString()
 const byName = ([a], [b]) => a < b ? -1 : a > b ? 1 : 0
 
-function fingerprint({ method, path, query, types, coding = '', body, sortsForm = false }) {
+function fingerprint({ method, path, query, types, coding = '', body, plain, sortsForm = false }) {
   let input = ''
   const field = (label, values) => {
     input += withLength(label) + varint(values.length)
@@ -1832,7 +1835,7 @@ function fingerprint({ method, path, query, types, coding = '', body, sortsForm 
   field('query', sortQuery(query))
   const media = types.length === 1 ? mediaTypeOf(types[0]) : undefined
   const { type = '', params = {} } = coding ? {} : media ?? {}
-  const json = /^(application|text)\/json$|\+json$/.test(type) && canonicalJSON(body)
+  const json = /^(application|text)\/json$|\+json$/.test(type) && canonicalJSON(body, plain)
   const parts = type.startsWith('multipart/') && params.boundary && splitParts(body.toString('latin1'), params.boundary)
   const form = sortsForm && !coding && formFields(types, body, parts)
   const isCompared = ([name]) => name !== 'boundary' || !(parts || form)
@@ -1956,36 +1959,174 @@ function splitParts(text, boundary) {
   return parts.includes(undefined) ? undefined : parts
 }
 
-/** Returns an encoding of the meaning of a JSON text, or undefined if it is invalid, too deep, or repeats a member. */
-function canonicalJSON(body) {
-  try {
-    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(body)
-    JSON.parse(text) // After this check, commas and colons can be skipped.
-    const token = /[ \t\r\n,:]*([{}[\]]|"[^"\\]*(?:\\.[^"\\]*)*"|[^ \t\r\n,:{}[\]"]+)/y
-    return encodeValue(() => token.exec(text)[1], 0)
-  } catch {}
+/** @type {(isValid: unknown) => void} */
+function ensure(isValid) {
+  if (!isValid) throw new SyntaxError()
 }
 
-function encodeValue(read, depth, token = read()) {
-  if (depth > 128) throw new Error('too deep')
-  const string = () => {
-    const text = JSON.parse(token)
-    if (/\p{Surrogate}/u.test(text)) throw new Error('half of a surrogate pair')
-    return utf8(text)
+const jsonLiteral = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y
+
+/**
+ * Returns an encoding of the meaning of a JSON text, or undefined if it is invalid, too deep, or repeats a member.
+ * It writes into one buffer, because a string for each value takes several times the time and the memory.
+ * @param {Uint8Array} body
+ * @param {unknown} [plain] the value that body was made of, if isPlainJSON accepts it. Reading it takes half the time.
+ * @returns {string | undefined}
+ */
+function canonicalJSON(body, plain) {
+  const text = Buffer.from(body).toString('latin1')
+  // A digit and a comma become three bytes, and sorting needs room for a copy.
+  const out = Buffer.allocUnsafe(4 * text.length)
+  const mayNeedByteOrder = /[\xee\xef]/.test(text) // Only U+E000 to U+FFFF sort differently in UTF-16.
+  let at = 0 // in body and text
+  let end = 0 // of out
+
+  /** @type {(tag: string) => void} */
+  const putTag = tag => { out[end++] = tag.charCodeAt() }
+
+  /** @type {(slot: number, n?: number) => void} writes a varint into a reserved byte, and makes room if it is longer */
+  function fill(slot, n = end - slot - 1) {
+    for (; n > 127; n >>= 7) {
+      out.copyWithin(slot + 1, slot, end++)
+      out[slot++] = n | 128
+    }
+    out[slot] = n
   }
-  if (token === '[') {
-    const items = []
-    while ((token = read()) !== ']') items.push(encodeValue(read, depth + 1, token))
-    return '[' + varint(items.length) + items.join('')
+
+  /** @type {(value: string | number) => void} writes a text in UTF-8, with its length */
+  function putString(value) {
+    const string = `${value}`
+    const slot = end++
+    let i = 0
+    // For short strings, the loop is much faster than a call of write.
+    while (i < string.length && (out[end + i] = string.charCodeAt(i)) < 128) i++
+    ensure(i === string.length || string.isWellFormed())
+    end += i === string.length ? i : out.write(string, end)
+    fill(slot)
   }
-  if (token === '{') {
+
+  /** @type {(value: any) => void} */
+  function putValue(value) {
+    if (value instanceof Date) value = value.toJSON()
+    const isString = typeof value === 'string'
+    if (isString || typeof value === 'number') {
+      putTag(isString ? 's' : 'n')
+      putString(value)
+    } else if (Array.isArray(value)) {
+      putTag('[')
+      fill(end++, value.length)
+      for (const item of value) putValue(item)
+    } else if (value && value !== true) {
+      const names = Object.keys(value).sort()
+      if (mayNeedByteOrder && /[\ue000-\uffff]/.test(names)) names.sort((a, b) => utf8(a) < utf8(b) ? -1 : 1)
+      putTag('{')
+      const slot = end++
+      let count = 0
+      for (const name of names) {
+        const member = value[name]
+        if (member === undefined) continue
+        count++
+        putString(name)
+        putValue(member)
+      }
+      fill(slot, count)
+    } else {
+      putTag(value ? 't' : value === false ? 'f' : 'z')
+    }
+  }
+
+  /** @type {() => string | undefined} skips white space, and returns the next character */
+  function peek() {
+    for (; at < text.length; at++) {
+      const byte = body[at]
+      if (byte !== 32 && byte !== 10 && byte !== 13 && byte !== 9) return text[at]
+    }
+  }
+
+  /** @type {(sign: string) => unknown} skips a character if it is the next one, and reports whether it was */
+  const skip = sign => peek() === sign && ++at
+
+  /** @type {() => string} writes the next string of the text, and returns its bytes */
+  function readString() {
+    ensure(skip('"'))
+    const start = at
+    const slot = end++
+    let hasEscapes = false
+    for (let byte; (byte = body[at++]) !== 34; out[end++] = byte) { // until the closing quote
+      ensure(byte >= 32) // It is undefined at the end of the body.
+      if (byte === 92) { // a backslash
+        hasEscapes = true
+        at++
+      }
+    }
+    const bytes = text.slice(start, at - 1)
+    if (!hasEscapes) {
+      fill(slot)
+      return bytes
+    }
+    const string = JSON.parse(`"${fromUTF8(bytes)}"`)
+    end = slot
+    putString(string)
+    return utf8(string)
+  }
+
+  /** @type {(depth: number) => void} writes the next value of the text */
+  function readValue(depth) {
+    ensure(depth <= 128)
+    const first = peek()
+    if (first === '[' || first === '{') return readContainer(first, depth)
+    if (first === '"') {
+      putTag('s')
+      return readString()
+    }
+    jsonLiteral.lastIndex = at
+    ensure(jsonLiteral.test(text))
+    if (first <= '9') {
+      putTag('n')
+      putString(text.slice(at, jsonLiteral.lastIndex))
+    } else {
+      putTag(first === 'n' ? 'z' : first)
+    }
+    at = jsonLiteral.lastIndex
+  }
+
+  /** @type {(tag: string, depth: number) => void} */
+  function readContainer(tag, depth) {
+    const isObject = tag === '{'
+    putTag(tag)
+    const slot = end++
     const members = []
-    while ((token = read()) !== '}') members.push([string(), encodeValue(read, depth + 1)])
-    if (new Set(members.map(([name]) => name)).size < members.length) throw new Error('repeated member')
-    return '{' + varint(members.length) + members.sort(byName).map(([name, value]) => withLength(name) + value).join('')
+    let count = 0
+    at++
+    while (!skip(isObject ? '}' : ']')) {
+      ensure(count++ === 0 || skip(','))
+      const start = end
+      const name = isObject && readString()
+      ensure(!isObject || skip(':'))
+      readValue(depth + 1)
+      if (isObject) members.push({ name, start, end })
+    }
+    let free = end
+    let previous
+    for (const member of members.sort((a, b) => a.name < b.name ? -1 : 1)) {
+      ensure(member.name !== previous)
+      previous = member.name
+      out.copyWithin(free, member.start, member.end)
+      free += member.end - member.start
+    }
+    out.copyWithin(slot + 1, end, free)
+    fill(slot, count)
   }
-  if (token[0] === '"') return 's' + withLength(string())
-  return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
+
+  try {
+    if (plain) {
+      putValue(plain)
+    } else {
+      readValue(0)
+      ensure(!peek() && isUtf8(body))
+    }
+    return out.toString('latin1', 0, end)
+  } catch {}
 }
 
 // ---- watches.cjs ----------------------------------------------------------------------------------------------------
@@ -2564,15 +2705,32 @@ const extraTypes = {
   Response: responseType,
 }
 
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+/** @type {(value: any) => boolean} whether JSON keeps a value as it is, without regard to its members */
+function isJSONValue(value) {
+  if (typeof value === 'number') return isFinite(value) && !Object.is(value, -0)
+  if (value === null || typeof value === 'string' || typeof value === 'boolean') return true
+  return (value?.constructor === Object || value?.constructor === Array) && !value.toJSON && !isResponse(value)
 }
+
+/**
+ * Reports whether a value needs no replacer, which would make JSON.stringify several times slower.
+ * @param {any} value
+ * @param {boolean} [isRequest] allows undefined and valid dates, whose types count only in a result
+ * @param {number} [depth] ends a cycle
+ * @returns {boolean}
+ */
+function isPlainJSON(value, isRequest, depth = 0) {
+  if (value instanceof Date) return isRequest && typeof value.toJSON() === 'string'
+  if (!isJSONValue(value)) return isRequest && value === undefined
+  if (typeof value !== 'object' || !value) return true
+  for (const part of Array.isArray(value) ? value : Object.values(value)) {
+    if (depth > 64 || !isPlainJSON(part, isRequest, depth + 1)) return false
+  }
+  return true
+}
+
+/** @type {(value: unknown) => string | undefined} returns the name of a value's type in extraTypes */
+const extraTypeOf = value => isJSONValue(value) ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
 
 /**
  * Returns the response that stores a result. If that is impossible, the response has no body.
@@ -2590,7 +2748,8 @@ function responseOf(result) {
     distance = 0
   }
   function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
+    const given = this[name]
+    const original = given !== json && extraTypeOf(given) ? given : json
     const type = extraTypeOf(original)
     const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
     if (isDropped && !Array.isArray(this)) return undefined
@@ -2605,7 +2764,7 @@ function responseOf(result) {
     return value
   }
   try {
-    const body = JSON.stringify(result, replace) ?? ''
+    const body = JSON.stringify(result, isPlainJSON(result) ? null : replace) ?? ''
     if (entries.length === 0) return { status: 200, headers, body }
     const list = Buffer.from(JSON.stringify(entries))
     const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
@@ -2641,7 +2800,7 @@ function decodeResult(response, encoded) {
     const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
   }
-  const text = bytesOf(response).toString()
+  const text = response.body || bytesOf(response).toString()
   const json = text ? JSON.parse(text) : undefined
   if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
   const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
@@ -2677,19 +2836,20 @@ const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
 /**
  * Returns the fingerprint and the tag for the request of Client.once.
  * @param {unknown} request
+ * @param {boolean} [isPlain] whether isPlainJSON accepts it
  * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
  */
-function identifyValue(request) {
+function identifyValue(request, isPlain) {
   const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text), plain: isPlain && request })
   const encode = types => JSON.stringify(request, (_, value) => {
     const type = extraTypeOf(value)
     if (!types.includes(type)) return value
     const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
     return { ['\0' + type]: items || String(value) }
   })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const text = isPlain ? JSON.stringify(request) : encode(['BigInt'])
+  const wholeText = isPlain ? text : encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
   const content = digest(text)
   const tag = tagOf(wholeText === text ? content : digest(wholeText))
   const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
@@ -4696,7 +4856,8 @@ async function performOnce(client, key, fn, given = {}) {
     throw new OncedError('unauthenticated', 'the account is empty; if the work belongs to no account, omit the option')
   }
   const settings = readOperationOptions(options, onceOptions)
-  warnOfUncompared(request, client.log)
+  const isPlain = isPlainJSON(request, true)
+  if (!isPlain) warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
   const payment = pays && new Payment(pays, account, client.log)
@@ -4714,7 +4875,7 @@ async function performOnce(client, key, fn, given = {}) {
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  const id = { key, account, subject, payment, ...identifyValue(request) }
+  const id = { key, account, subject, payment, ...identifyValue(request, isPlain) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
   const { frame } = operation
@@ -7653,11 +7814,12 @@ function fingerprintOf(req, url, body, sortsForm = false) {
   const [path, query] = splitURL(url)
   let types = headerLines(req, 'content-type')
   const coding = headerLines(req, 'content-encoding')[0]
+  const plain = typeof body === 'object' && isPlainJSON(body) && body
   if (!(body instanceof Uint8Array)) { // The boundary of an upload is different in each retry.
     types = types.map(type => type.replace(/;\s*boundary=("[^"]*"|[^;]*)/i, ''))
     body = Buffer.from(typeof body === 'string' ? body : JSON.stringify(body, sortsForm ? sortMembers : null) ?? '')
   }
-  return fingerprint({ method: req.method, path, query, types, coding, body, sortsForm })
+  return fingerprint({ method: req.method, path, query, types, coding, body, plain, sortsForm })
 }
 
 /** @type {(name: string, value: any) => unknown} a replacer for JSON.stringify */
@@ -8707,4 +8869,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.12c1c9c84bfab391')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.e213a45da1182fcf')] ??= module.exports

@@ -1,6 +1,7 @@
 // Converts between the values of JavaScript and the fields of the HTTP API.
 'use strict'
 
+const { isUtf8 } = require('node:buffer')
 const { createHash } = require('node:crypto')
 const { OncedError, codes } = require('./errors.cjs')
 const { durations, milliseconds } = require('./options.cjs')
@@ -94,9 +95,9 @@ function completion({ outcome, reason, stop, status, headers = {}, body = '', bo
     for (const one of Array.isArray(value) ? value : [value]) response.headers.push([titleCase(name), String(one)])
   }
   if (body_omitted) return { response: { ...response, body_omitted } }
+  if (typeof body === 'string') return { response: { ...response, body: body.toWellFormed() } }
   const bytes = Buffer.from(body)
-  const text = bytes.toString()
-  if (Buffer.from(text).equals(bytes)) response.body = text
+  if (isUtf8(bytes)) response.body = bytes.toString()
   else response.body_base64 = bytes.toString('base64')
   return { response }
 }

@@ -56,9 +56,11 @@ class Batches {
     // A node pauses before it repeats a reserve with an answer. And only the account may choose the tenant.
     if (fields.pays?.answer || 'tenant' in fields) return
     if (parseFloat(fields.lease) < minBatchedTimeout) return
+    const max = fields.response ? 16 << 10 : 1 << 10 // A node applies max_request_bytes only to single calls.
+    if (fields.response?.body?.length > max) return // This saves encoding it twice.
     const json = JSON.stringify(fields)
     if (json === '{}') return // It lacks its token.
-    if (Buffer.byteLength(json) > (fields.response ? 16 << 10 : 1 << 10)) return // A node applies max_request_bytes only to single calls.
+    if (Buffer.byteLength(json) > max) return
     const name = accountOf(account)
     const head = JSON.stringify({ op, key, scope: String(scope || ''), tenant: name ? tenantOf(name) : undefined })
     const text = `${head.slice(0, -1)},${json.slice(1)}`

@@ -8,6 +8,7 @@ const { byName, fingerprint, formType } = require('./fingerprint.cjs')
 const { keyFromFunction, parseBody } = require('./keys.cjs')
 const { RequestNames } = require('./names.cjs')
 const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
+const { isPlainJSON } = require('./results.cjs')
 const { paymentOfCall, subjectOfCall } = require('./rules.cjs')
 const { guardsOf } = require('./subject.cjs')
 const { tagOf } = require('./tags.cjs')
@@ -104,11 +105,12 @@ function fingerprintOf(req, url, body, sortsForm = false) {
   const [path, query] = splitURL(url)
   let types = headerLines(req, 'content-type')
   const coding = headerLines(req, 'content-encoding')[0]
+  const plain = typeof body === 'object' && isPlainJSON(body) && body
   if (!(body instanceof Uint8Array)) { // The boundary of an upload is different in each retry.
     types = types.map(type => type.replace(/;\s*boundary=("[^"]*"|[^;]*)/i, ''))
     body = Buffer.from(typeof body === 'string' ? body : JSON.stringify(body, sortsForm ? sortMembers : null) ?? '')
   }
-  return fingerprint({ method: req.method, path, query, types, coding, body, sortsForm })
+  return fingerprint({ method: req.method, path, query, types, coding, body, plain, sortsForm })
 }
 
 /** @type {(name: string, value: any) => unknown} a replacer for JSON.stringify */

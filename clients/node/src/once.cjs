@@ -13,6 +13,7 @@ const { Payment, readPays } = require('./payment.cjs')
 const { checkFunction, perform } = require('./perform.cjs')
 const { ThrownRedirect } = require('./redirects.cjs')
 const { newOperation } = require('./steps.cjs')
+const { isPlainJSON } = require('./results.cjs')
 const { readSubject } = require('./subject.cjs')
 const { identifyValue } = require('./tags.cjs')
 const { warnOfUncompared } = require('./uncompared.cjs')
@@ -41,7 +42,8 @@ async function performOnce(client, key, fn, given = {}) {
     throw new OncedError('unauthenticated', 'the account is empty; if the work belongs to no account, omit the option')
   }
   const settings = readOperationOptions(options, onceOptions)
-  warnOfUncompared(request, client.log)
+  const isPlain = isPlainJSON(request, true)
+  if (!isPlain) warnOfUncompared(request, client.log)
   const subject = readSubject(settings)
   const pays = readPays(settings.pays, false)
   const payment = pays && new Payment(pays, account, client.log)
@@ -59,7 +61,7 @@ async function performOnce(client, key, fn, given = {}) {
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  const id = { key, account, subject, payment, ...identifyValue(request) }
+  const id = { key, account, subject, payment, ...identifyValue(request, isPlain) }
   const operation = newOperation(client, settings, id)
   const canChange = operation.canRecover || settings.onLapse === 'retry'
   const { frame } = operation

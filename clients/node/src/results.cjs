@@ -12,7 +12,7 @@ const { types: is } = require('node:util')
 const zlib = require('node:zlib')
 const { bytesOf } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
-const { isCookie, responseType } = require('./fetched.cjs')
+const { isCookie, isResponse, responseType } = require('./fetched.cjs')
 const { maxDecoded } = require('./limits.cjs')
 
 const typesPrefix = 'js1:'
@@ -37,15 +37,32 @@ const extraTypes = {
   Response: responseType,
 }
 
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+/** @type {(value: any) => boolean} whether JSON keeps a value as it is, without regard to its members */
+function isJSONValue(value) {
+  if (typeof value === 'number') return isFinite(value) && !Object.is(value, -0)
+  if (value === null || typeof value === 'string' || typeof value === 'boolean') return true
+  return (value?.constructor === Object || value?.constructor === Array) && !value.toJSON && !isResponse(value)
 }
+
+/**
+ * Reports whether a value needs no replacer, which would make JSON.stringify several times slower.
+ * @param {any} value
+ * @param {boolean} [isRequest] allows undefined and valid dates, whose types count only in a result
+ * @param {number} [depth] ends a cycle
+ * @returns {boolean}
+ */
+function isPlainJSON(value, isRequest, depth = 0) {
+  if (value instanceof Date) return isRequest && typeof value.toJSON() === 'string'
+  if (!isJSONValue(value)) return isRequest && value === undefined
+  if (typeof value !== 'object' || !value) return true
+  for (const part of Array.isArray(value) ? value : Object.values(value)) {
+    if (depth > 64 || !isPlainJSON(part, isRequest, depth + 1)) return false
+  }
+  return true
+}
+
+/** @type {(value: unknown) => string | undefined} returns the name of a value's type in extraTypes */
+const extraTypeOf = value => isJSONValue(value) ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
 
 /**
  * Returns the response that stores a result. If that is impossible, the response has no body.
@@ -63,7 +80,8 @@ function responseOf(result) {
     distance = 0
   }
   function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
+    const given = this[name]
+    const original = given !== json && extraTypeOf(given) ? given : json
     const type = extraTypeOf(original)
     const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
     if (isDropped && !Array.isArray(this)) return undefined
@@ -78,7 +96,7 @@ function responseOf(result) {
     return value
   }
   try {
-    const body = JSON.stringify(result, replace) ?? ''
+    const body = JSON.stringify(result, isPlainJSON(result) ? null : replace) ?? ''
     if (entries.length === 0) return { status: 200, headers, body }
     const list = Buffer.from(JSON.stringify(entries))
     const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
@@ -114,7 +132,7 @@ function decodeResult(response, encoded) {
     const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
   }
-  const text = bytesOf(response).toString()
+  const text = response.body || bytesOf(response).toString()
   const json = text ? JSON.parse(text) : undefined
   if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
   const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
@@ -131,4 +149,4 @@ function decodeResult(response, encoded) {
   return restore(json)
 }
 
-module.exports = { extraTypeOf, isErased, responseOf, resultOf }
+module.exports = { extraTypeOf, isErased, isPlainJSON, responseOf, resultOf }

@@ -19,19 +19,20 @@ const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
 /**
  * Returns the fingerprint and the tag for the request of Client.once.
  * @param {unknown} request
+ * @param {boolean} [isPlain] whether isPlainJSON accepts it
  * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
  */
-function identifyValue(request) {
+function identifyValue(request, isPlain) {
   const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text), plain: isPlain && request })
   const encode = types => JSON.stringify(request, (_, value) => {
     const type = extraTypeOf(value)
     if (!types.includes(type)) return value
     const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
     return { ['\0' + type]: items || String(value) }
   })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const text = isPlain ? JSON.stringify(request) : encode(['BigInt'])
+  const wholeText = isPlain ? text : encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
   const content = digest(text)
   const tag = tagOf(wholeText === text ? content : digest(wholeText))
   const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
