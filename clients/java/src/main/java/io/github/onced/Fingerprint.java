@@ -49,23 +49,29 @@ final class Fingerprint {
     }
 
     private static String encode(JsonNode value) {
-        StringBuilder items = new StringBuilder(varint(value.size()));
-        return switch (value.getNodeType()) {
+        return append(new StringBuilder(), value).toString();
+    }
+
+    /** Appends the encoding of a value. A string for each value would be copied again at each level. */
+    private static StringBuilder append(StringBuilder out, JsonNode value) {
+        switch (value.getNodeType()) {
             case OBJECT -> {
                 Map<String, JsonNode> members = new TreeMap<>();
                 value.fieldNames().forEachRemaining(name -> members.put(utf8(name), value.get(name)));
-                members.forEach((name, member) -> items.append(sized(name)).append(encode(member)));
-                yield "{" + items;
+                out.append('{').append(varint(value.size()));
+                members.forEach((name, member) -> append(out.append(sized(name)), member));
             }
             case ARRAY -> {
-                value.forEach(item -> items.append(encode(item)));
-                yield "[" + items;
+                out.append('[').append(varint(value.size()));
+                value.forEach(item -> append(out, item));
             }
-            case STRING -> "s" + sized(utf8(value.asText()));
-            case NUMBER -> "n" + sized(value.isIntegralNumber() ? value.asText() : decimal(value.decimalValue()));
-            case BOOLEAN -> value.asBoolean() ? "t" : "f";
-            default -> "z";
-        };
+            case STRING -> out.append('s').append(sized(utf8(value.asText())));
+            case NUMBER -> out.append('n')
+                    .append(sized(value.isIntegralNumber() ? value.asText() : decimal(value.decimalValue())));
+            case BOOLEAN -> out.append(value.asBoolean() ? 't' : 'f');
+            default -> out.append('z');
+        }
+        return out;
     }
 
     /** Writes a number as JavaScript and Go do, but without rounding. The scale of a BigDecimal does not count. */
@@ -88,7 +94,12 @@ final class Fingerprint {
     }
 
     private static String utf8(String text) {
-        return new String(Checks.unicode("the request", text).getBytes(UTF_8), ISO_8859_1);
+        for (int i = 0; i < text.length(); i++) {
+            if (text.charAt(i) > 127) {
+                return new String(Checks.unicode("the request", text).getBytes(UTF_8), ISO_8859_1);
+            }
+        }
+        return text;
     }
 
     private static byte[] hmac(byte[] secret, String bytes) throws GeneralSecurityException {
