@@ -1552,7 +1552,7 @@ class Batches {
     if (fields.pays?.answer || 'tenant' in fields) return
     if (parseFloat(fields.lease) < minBatchedTimeout) return
     const max = fields.response ? 16 << 10 : 1 << 10 // A node applies max_request_bytes only to single calls.
-    if (fields.response?.body?.length > max) return // This saves encoding it twice.
+    if (fields.response?.body?.length > max) return // The body would otherwise be encoded only to be measured.
     const json = JSON.stringify(fields)
     if (json === '{}') return // It lacks its token.
     if (Buffer.byteLength(json) > max) return
@@ -2730,7 +2730,9 @@ function isPlainJSON(value, isRequest, depth = 0) {
 }
 
 /** @type {(value: unknown) => string | undefined} returns the name of a value's type in extraTypes */
-const extraTypeOf = value => isJSONValue(value) ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+const extraTypeOf = value => isJSONValue(value)
+  ? undefined
+  : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
 
 /**
  * Returns the response that stores a result. If that is impossible, the response has no body.
@@ -8869,4 +8871,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.e213a45da1182fcf')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.a634e309d4f2f6ff')] ??= module.exports

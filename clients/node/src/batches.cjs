@@ -57,7 +57,7 @@ class Batches {
     if (fields.pays?.answer || 'tenant' in fields) return
     if (parseFloat(fields.lease) < minBatchedTimeout) return
     const max = fields.response ? 16 << 10 : 1 << 10 // A node applies max_request_bytes only to single calls.
-    if (fields.response?.body?.length > max) return // This saves encoding it twice.
+    if (fields.response?.body?.length > max) return // The body would otherwise be encoded only to be measured.
     const json = JSON.stringify(fields)
     if (json === '{}') return // It lacks its token.
     if (Buffer.byteLength(json) > max) return

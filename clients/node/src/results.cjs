@@ -62,7 +62,9 @@ function isPlainJSON(value, isRequest, depth = 0) {
 }
 
 /** @type {(value: unknown) => string | undefined} returns the name of a value's type in extraTypes */
-const extraTypeOf = value => isJSONValue(value) ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+const extraTypeOf = value => isJSONValue(value)
+  ? undefined
+  : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
 
 /**
  * Returns the response that stores a result. If that is impossible, the response has no body.
