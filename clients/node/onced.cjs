@@ -2081,9 +2081,11 @@ function canonicalJSON(body, plain) {
     }
     jsonLiteral.lastIndex = at
     ensure(jsonLiteral.test(text))
-    if (first <= '9') {
+    if (first <= '9') { // a digit or a minus sign
       putTag('n')
-      putString(text.slice(at, jsonLiteral.lastIndex))
+      const slot = end++
+      while (at < jsonLiteral.lastIndex) out[end++] = body[at++]
+      fill(slot)
     } else {
       putTag(first === 'n' ? 'z' : first)
     }
@@ -8871,4 +8873,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.a634e309d4f2f6ff')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.1b86a273942ac012')] ??= module.exports

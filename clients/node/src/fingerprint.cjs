@@ -278,9 +278,11 @@ function canonicalJSON(body, plain) {
     }
     jsonLiteral.lastIndex = at
     ensure(jsonLiteral.test(text))
-    if (first <= '9') {
+    if (first <= '9') { // a digit or a minus sign
       putTag('n')
-      putString(text.slice(at, jsonLiteral.lastIndex))
+      const slot = end++
+      while (at < jsonLiteral.lastIndex) out[end++] = body[at++]
+      fill(slot)
     } else {
       putTag(first === 'n' ? 'z' : first)
     }
