@@ -297,8 +297,8 @@ func TestChangedIssuersHideNoKeys(t *testing.T) {
 			gw.send(charge("k", "another body", p.token(domain, "alice"))).expect(t, 409, onced.CodeConflict)
 			gw.send("GET "+statusPath+"k HTTP/1.1\r\nHost: h\r\n"+p.token(domain, "alice")+"\r\n\r\n").expect(t, 201, "")
 			gw.expectRuns(1)
-			if err := gw.g.Drain(t.Context()); err != nil || len(gw.g.bodies.byTenant) > 0 {
-				t.Errorf("the memory of bodies is still counted: %v (error: %v)", gw.g.bodies.byTenant, err)
+			if err := gw.g.Drain(t.Context()); err != nil || gw.g.bodies.Used() > 0 {
+				t.Errorf("the memory of bodies is still counted: %v (error: %v)", gw.g.bodies.Used(), err)
 			}
 		})
 	}

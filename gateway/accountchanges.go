@@ -258,8 +258,6 @@ func (o *operation) abandon(request onced.ReserveRequest) {
 // moveTo gives an operation without a reservation the tenant that its account has under another issuer.
 func (o *operation) moveTo(issuer string) {
 	o.caller = o.cfg.Account.Under(issuer, o.caller)
-	o.g.bodies.add(o.id.Tenant, -o.bodyBytes)
-	o.g.bodies.add(o.caller.Tenant, o.bodyBytes)
 	o.id.Tenant, o.reservation.Request.Tenant = o.caller.Tenant, o.caller.Tenant
 }
 

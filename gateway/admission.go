@@ -266,9 +266,9 @@ func (o *operation) isNewKey() (bool, error) {
 // requests may use only a part of the memory for bodies, so that the rest remains for replays.
 func (o *operation) delay(left time.Duration) bool {
 	left = max(left, o.policy.BreakerWait-time.Since(o.started))
-	size := o.bodyBytes + delayedOverhead
-	if left > 0 && o.g.delayed.tryAdd(o.id.Tenant, size, 0, o.cfg.Account.Single()) {
-		defer o.g.delayed.add(o.id.Tenant, -size)
+	hold := o.newHold(&o.g.delayed)
+	defer hold.Release()
+	if left > 0 && hold.TryAdd(o.holds.body.Bytes()+delayedOverhead) {
 		o.delayed = true
 	} else {
 		left = 0

@@ -243,12 +243,12 @@ func TestMaxBodyMemory(t *testing.T) {
 	}
 	gw.send(strings.Replace(charge("small", "x"), "acme", "other", 1)).expect(t, 201, "")
 	// A response is stored even if it exceeds the limit.
-	u.responses["slow"] <- "HTTP/1.1 200 OK\r\nContent-Length: 5000\r\n\r\n" + strings.Repeat("y", 5000)
+	u.responses["slow"] <- "HTTP/1.1 200 OK\r\nContent-Length: 50000\r\n\r\n" + strings.Repeat("y", 50_000)
 	gw.read(slow).expect(t, 200, "")
 	gw.send(charge("slow", body)).expect(t, 200, "").replayed(t, "true")
 	gw.send(charge("new", body)).expect(t, 201, "")
 	drain(t, gw.g) // a handler can continue for a moment after the client has received the response
-	if m.count("bodies") != 0 || m.maxBodies < 5600 || m.count("max_body_memory POST /charge") != 2 {
+	if m.count("bodies") != 0 || m.maxBodies < 50_600 || m.count("max_body_memory POST /charge") != 2 {
 		t.Fatalf("the meter says %v, at most %d", m, m.maxBodies)
 	}
 }
@@ -269,8 +269,8 @@ func TestMaxBodyMemoryPerTenant(t *testing.T) {
 	gw.read(first).expect(t, 201, "")
 	gw.send(charge("large", body+body)).expect(t, 201, "")
 	gw.g.Drain(t.Context())
-	if len(gw.g.bodies.byTenant) != 0 {
-		t.Errorf("tenants without requests are still counted: %v", gw.g.bodies.byTenant)
+	if gw.g.bodies.Used() != 0 {
+		t.Errorf("tenants without requests are still counted: %v", gw.g.bodies.Used())
 	}
 }
 

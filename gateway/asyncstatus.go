@@ -93,7 +93,8 @@ func (o *operation) sendStatus(key string, query url.Values) {
 		o.refuse(err)
 		return
 	}
-	rec, err := o.findAuthorizedRecord()
+	defer o.release()
+	rec, err := o.loadRecord(o.findAuthorizedRecord)
 	switch {
 	case err != nil:
 		o.refuse(err)

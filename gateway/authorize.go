@@ -62,11 +62,8 @@ func (o *operation) identifyCaller() (err error) {
 			return err
 		}
 	}
-	if o.bodyBytes != 0 { // The key was in the body.
-		o.g.bodies.add(o.id.Tenant, -o.bodyBytes)
-		o.g.bodies.add(caller.Tenant, o.bodyBytes)
-	}
 	o.caller, o.id.Tenant = caller, caller.Tenant
+	o.bodyHold() // If the key was in the body, that now counts for the account.
 	return nil
 }
 

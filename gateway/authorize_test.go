@@ -268,8 +268,8 @@ func TestServiceNamesAccount(t *testing.T) {
 		if s.expect(t, 4); gw.record("k").State != onced.StateCompleted {
 			t.Errorf("%s: the tenant is not the account", tenant)
 		}
-		if err := gw.g.Drain(t.Context()); err != nil || gw.g.bodies.byTenant[""] != 0 || gw.g.bodies.used != 0 {
-			t.Errorf("%s: the memory of bodies is %v (error: %v)", tenant, gw.g.bodies.byTenant, err)
+		if err := gw.g.Drain(t.Context()); err != nil || gw.g.bodies.Used() != 0 {
+			t.Errorf("%s: the memory of bodies is %v (error: %v)", tenant, gw.g.bodies.Used(), err)
 		}
 	}
 }

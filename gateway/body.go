@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/onced/onced"
@@ -16,76 +15,13 @@ import (
 	"github.com/onced/onced/internal/protect"
 )
 
-// bodyMemory counts the bytes of bodies in memory, in total and for each tenant.
-type bodyMemory struct {
-	meter Meter // can be nil
-
-	mu          sync.Mutex
-	limit, used int64
-	byTenant    map[string]int64
-}
-
-func (m *bodyMemory) setLimit(n int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.limit = n
-}
-
-// free returns the number of bytes below the limit, which can be negative.
-func (m *bodyMemory) free() int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.limit - m.used
-}
-
-// tryAdd counts n more bytes of a request. It returns false if they exceed a limit. own is the number of bytes
-// that the request already uses. A tenant can use at most half of the memory, so that it cannot block all others,
-// but a single request can use more. shared disables the limit for tenants.
-func (m *bodyMemory) tryAdd(tenant string, n, own int64, shared bool) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	used := m.byTenant[tenant]
-	if m.used+n > m.limit || !shared && used != own && 2*(used+n) > m.limit {
-		return false
-	}
-	m.addLocked(tenant, n)
-	return true
-}
-
-// add counts n bytes, even if they exceed the limit. n can be negative.
-func (m *bodyMemory) add(tenant string, n int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.addLocked(tenant, n)
-}
-
-func (m *bodyMemory) addLocked(tenant string, n int64) {
-	if m.byTenant == nil {
-		m.byTenant = map[string]int64{}
-	}
-	m.used += n
-	if m.byTenant[tenant] += n; m.byTenant[tenant] == 0 {
-		delete(m.byTenant, tenant)
-	}
-	if m.meter != nil {
-		m.meter.BodyBytes(n)
-	}
-}
-
 // addBody counts n bytes of the request body until the operation ends. It returns an unavailable problem if they
 // exceed a limit.
 func (o *operation) addBody(n int64) error {
-	if !o.g.bodies.tryAdd(o.id.Tenant, n, o.bodyBytes, o.cfg.Account.Single()) {
+	if !o.bodyHold().TryAdd(n) {
 		return o.outOfMemory()
 	}
-	o.bodyBytes += n
 	return nil
-}
-
-// countBody counts n bytes of the response until the operation ends, even if they exceed a limit. n can be negative.
-func (o *operation) countBody(n int64) {
-	o.bodyBytes += n
-	o.g.bodies.add(o.id.Tenant, n)
 }
 
 func (o *operation) outOfMemory() error {
@@ -124,7 +60,7 @@ func (o *operation) readFrom(w http.ResponseWriter, source io.Reader) ([]byte, e
 	if length > o.policy.MaxRequest {
 		return nil, tooLarge(o.policy.MaxRequest)
 	}
-	if length > o.g.bodies.free() {
+	if !o.bodyHold().Fits(length) {
 		return nil, o.outOfMemory()
 	}
 	if length < 0 {

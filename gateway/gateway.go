@@ -26,6 +26,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/routelist"
@@ -65,6 +66,8 @@ type Deps struct {
 	Routes routelist.RouteTable
 	// InNode means that the gateway runs inside a node. All such gateways protect the same service, unless they name it.
 	InNode bool
+	// Memory is the usable memory of the process in bytes. 0 means that only max_body_memory limits the gateway.
+	Memory int64
 	// RequestTimeout limits how long a reserve takes, and how long a client waits until its response is
 	// recorded. 0 means DefaultRequestTimeout.
 	RequestTimeout time.Duration
@@ -107,11 +110,10 @@ const (
 // Gateway is an http.Handler that protects an upstream. It is safe for concurrent use.
 type Gateway struct {
 	Deps
+	budgets
 	upstream *upstream.Client
 	detector detector
 	gated    gatedKeeper // for the reserves of operations
-	bodies   bodyMemory
-	delayed  bodyMemory // the requests that a breaker delays, whose bodies also count in bodies
 	observer observer
 	counts   counts
 	sweeping sync.Once // starts the deletion of old blobs
@@ -177,7 +179,9 @@ func New(c Config, d Deps) (*Gateway, error) {
 	d.Logger = cmp.Or(d.Logger, slog.Default())
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, DefaultRequestTimeout)
 	g := &Gateway{Deps: d, upstream: upstream.NewClient(d.Dial), async: make(chan struct{}, cmp.Or(d.MaxAsync, DefaultMaxAsync))}
-	g.bodies.meter = d.Meter
+	for _, b := range []*intake.Budget{&g.bodies, &g.results, &g.replays, &g.edited} {
+		b.Meter = d.Meter.BodyBytes
+	}
 	g.decoding = make(chan struct{}, 1)
 	g.closing, g.close = context.WithCancel(context.Background())
 	g.background, g.giveUp = context.WithCancel(context.Background())

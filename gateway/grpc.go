@@ -233,8 +233,7 @@ func (o *operation) receiveCall(ctx context.Context, resp *http.Response, timeou
 		return false
 	}
 	source := &callResponse{ReadCloser: resp.Body}
-	body, err := io.ReadAll(io.LimitReader(source, o.policy.MaxResponse+1))
-	o.countBody(int64(len(body)))
+	body, err := o.readResult(resp, source, timeout)
 	switch {
 	case err != nil:
 	case int64(len(body)) > o.policy.MaxResponse:
@@ -279,6 +278,7 @@ func (o *operation) streamCall(ctx context.Context, resp *http.Response, source 
 		upload.Write(piece)
 	}
 	send(start)
+	o.holds.result.Release()
 	if err := o.relay(source, timeout, send); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/admission"
@@ -44,7 +45,9 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	}
 	compared, err := o.readRequest(w)
 	if err == nil && keyInBody {
+		done := o.awaitWork(int64(len(compared.Body)))
 		err = o.readKey(compared.Body, compared.Coding)
+		done()
 	}
 	if mayPass && onced.CodeOf(err) == onced.CodeKeyRequired {
 		return errUnprotected
@@ -56,6 +59,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 		return err
 	}
 	o.chooseWait()
+	defer o.awaitWork(decodedSize(len(compared.Body), o.req.Header.Get(grpcwire.EncodingHeader), o.policy.MaxRequest))()
 	subject, err := o.match.Subject(compared)
 	if err != nil {
 		return err
@@ -120,6 +124,9 @@ func (o *operation) readRequest(w http.ResponseWriter) (r fingerprint.Request, e
 	}
 	r = fingerprint.Request{RawQuery: o.req.URL.RawQuery, Header: o.req.Header, Raw: o.body}
 	r.Method, r.Path = o.match.FingerprintTarget(o.req)
+	if codings := o.req.Header["Content-Encoding"]; codings != nil {
+		defer o.awaitWork(decodedSize(len(o.body), strings.Join(codings, ","), o.policy.MaxRequest))()
+	}
 	if r.Body, r.Coding, err = decodeBody(o.req.Header, o.body, o.policy.MaxRequest); err != nil {
 		return r, err
 	}
@@ -144,5 +151,6 @@ func (o *operation) earlierFingerprints(ctx context.Context, r fingerprint.Reque
 			r.Body, r.Coding = plain, ""
 		}
 	}
+	defer o.awaitWork(int64(len(r.Body)))()
 	return o.match.EarlierFingerprints(o.req, r), nil
 }

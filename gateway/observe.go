@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/reports"
 )
@@ -289,8 +290,7 @@ func (ob *observation) store() {
 	defer o.reservation.StopRenewing()
 	o.noteIssuer()
 	<-ob.ended
-	o.bodyBytes += int64(len(ob.exchange.body))
-	o.g.bodies.add(o.id.Tenant, int64(len(ob.exchange.body)))
+	o.bodyHold().Add(int64(len(ob.exchange.body)))
 	e := ob.exchange.ending(o)
 	for _, duplicate := range o.g.observer.duplicatesOf(ob) {
 		if e.Outcome == protect.NotExecuted {
@@ -555,8 +555,8 @@ var (
 // copiedBody keeps a copy of a body that is being read. The reader receives the same bytes and errors as without it.
 type copiedBody struct {
 	io.ReadCloser
-	memory        *bodyMemory
-	length, limit int64 // the length is -1 if it is unknown
+	memory        intake.Hold // All copies count as one tenant.
+	length, limit int64       // the length is -1 if it is unknown
 	// ended is called once, before Read returns the last byte. err says why the body could not be copied.
 	ended func(body []byte, err error)
 
@@ -568,7 +568,7 @@ type copiedBody struct {
 }
 
 func (g *Gateway) copyBody(body io.ReadCloser, length, limit int64, ended func([]byte, error)) *copiedBody {
-	return &copiedBody{ReadCloser: body, memory: &g.bodies, length: length, limit: limit, ended: ended}
+	return &copiedBody{ReadCloser: body, memory: intake.Hold{Budget: &g.bodies}, length: length, limit: limit, ended: ended}
 }
 
 // Read implements io.Reader.
@@ -603,7 +603,7 @@ func (b *copiedBody) keep(piece []byte) bool {
 	case b.done || b.dropped != nil:
 	case max(b.read, b.length) > b.limit:
 		b.drop(errCopyTooLarge)
-	case !b.memory.tryAdd("", int64(len(piece)), int64(len(b.data)), false): // All copies count as one tenant.
+	case !b.memory.TryAdd(int64(len(piece))):
 		b.drop(errCopyNoMemory)
 	default:
 		b.data = append(b.data, piece...)
@@ -613,7 +613,7 @@ func (b *copiedBody) keep(piece []byte) bool {
 
 // drop frees the copy. The caller holds mu.
 func (b *copiedBody) drop(reason error) {
-	b.memory.add("", -int64(len(b.data)))
+	b.memory.Release()
 	b.data, b.dropped = nil, reason
 }
 

@@ -67,8 +67,8 @@ func runObserveTest(t *testing.T, route Route, test func(*observeTest)) {
 			defer func() {
 				err := g.Drain(t.Context())
 				synctest.Wait() // Drain waits for the records, but not for the handlers of observed requests.
-				if err != nil || g.bodies.used != 0 || len(g.observer.byID) > 0 {
-					t.Errorf("after the shutdown: error %v, %d bytes of bodies, observations %v", err, g.bodies.used, g.observer.byID)
+				if err != nil || g.bodies.Used() != 0 || len(g.observer.byID) > 0 {
+					t.Errorf("after the shutdown: error %v, %d bytes of bodies, observations %v", err, g.bodies.Used(), g.observer.byID)
 				}
 			}()
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/tracehook"
@@ -57,10 +58,10 @@ type operation struct {
 
 	blobUnreachable bool // the stored response is in a store that fails now
 
-	circuit   *breaker.Attempt // nil without a breaker
-	delayed   bool             // the request has waited for the breaker
-	admitted  bool             // the operation counts toward max_concurrent
-	bodyBytes int64            // what the operation has added to Gateway.bodies
+	circuit  *breaker.Attempt // nil without a breaker
+	delayed  bool             // the request has waited for the breaker
+	admitted bool             // the operation counts toward max_concurrent
+	holds    holds
 
 	upstreamTrace outbound.Trace // settle ends it, so that it includes the body of the response
 }
@@ -105,7 +106,10 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	case o.isKeyless() && o.joinEqual():
 		return
 	}
-	granted, err := o.admitAcrossIssuers()
+	granted, err := o.replayHold().Load(r.Context(), g.RequestTimeout, func() (onced.ReserveResult, int, error) {
+		granted, err := o.admitAcrossIssuers()
+		return granted, intake.ResponseSize(granted.Record.Response), err // Only a replay has a response.
+	})
 	if err == nil && !granted.Replayed {
 		err = o.checkOtherCookies()
 	}
@@ -141,7 +145,6 @@ func (o *operation) passOn(w http.ResponseWriter) {
 func (o *operation) startOver(w http.ResponseWriter) {
 	o.restoreBody()
 	o.release()
-	o.bodyBytes = 0
 	o.g.ServeHTTP(w, o.req)
 }
 
@@ -159,7 +162,9 @@ func (o *operation) release() {
 	}
 	o.leave()
 	o.lock.Unlock(o.g.background, nil)
-	o.g.bodies.add(o.id.Tenant, -o.bodyBytes)
+	o.holds.body.Release()
+	o.holds.result.Release()
+	o.holds.replay.Release()
 }
 
 // recordLog returns a logger that identifies a record.

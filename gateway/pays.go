@@ -61,7 +61,8 @@ func (o *operation) replayShared(result *admission.KeylessResult) {
 	}
 	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
 	defer cancel()
-	if rec, err := o.g.Keeper.Get(ctx, onced.GetRequest{ID: o.id}); err == nil && rec.State == onced.StateCompleted {
+	rec, err := o.loadRecord(func() (onced.Record, error) { return o.g.Keeper.Get(ctx, onced.GetRequest{ID: o.id}) })
+	if err == nil && rec.State == onced.StateCompleted {
 		o.replay(rec)
 	} else {
 		o.sendUnknown(true)

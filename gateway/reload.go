@@ -81,8 +81,7 @@ func (g *Gateway) activate(cfg *activeConfig) {
 		l.listeners.limit.Store(p.MaxConcurrent)
 		cfg.limiters[p.Match] = l
 	}
-	g.bodies.setLimit(cfg.BodyMemory)
-	g.delayed.setLimit(cfg.BodyMemory / 2)
+	g.limitMemory(cfg)
 	g.upstream.SetRoots(cfg.Roots)
 	g.followKeys(old, cfg, g.Report)
 	if old == nil {

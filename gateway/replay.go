@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/internal/blob"
+	"github.com/onced/onced/gateway/internal/grpcwire"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 )
@@ -60,16 +61,46 @@ func (o *operation) sendNotKept(rec onced.Record) {
 
 // sendReplay sends a stored response in an encoding that the client accepts, with the changes that
 // the contract requires.
-func (o *operation) sendReplay(rec onced.Record, h http.Header, stored []byte) {
+func (o *operation) sendReplay(rec onced.Record, h http.Header, body []byte) {
 	status := rec.Response.Status
+	o.client.yield(&o.holds.replay)
+	if o.editsReplay(h) {
+		hold, stored, storedHeader := o.newHold(&o.g.edited), body, h
+		defer hold.Release()
+		var err error
+		body, err = hold.Load(o.req.Context(), o.g.RequestTimeout, func() ([]byte, int, error) {
+			h = storedHeader.Clone()
+			edited := o.edit(status, h, stored)
+			return edited, len(edited), nil
+		})
+		if err != nil {
+			o.refuse(err)
+			return
+		}
+		o.client.yield(&hold)
+	}
 	o.observe(Replayed, status)
+	o.client.addCORS(h)
+	o.client.mark(status, h, true, rec.ExpiresAt)
+	o.client.send(status, h, body)
+}
+
+// editsReplay reports whether the client may need other bytes than those of a stored response.
+func (o *operation) editsReplay(h http.Header) bool {
+	codings := coding.List(strings.Join(h["Content-Encoding"], ","))
+	readable := coding.Accepts(o.req.Header["Accept-Encoding"], codings) && o.acceptsMessage(h)
+	return !readable || o.policy.Contract.ChangesReplay(h)
+}
+
+// edit returns a stored body as the client needs it, and changes h accordingly.
+func (o *operation) edit(status int, h http.Header, stored []byte) []byte {
+	codings := strings.Join(h["Content-Encoding"], ",") + h.Get(grpcwire.EncodingHeader)
+	defer o.awaitWork(decodedSize(len(stored), codings, contract.MaxEdited))()
 	body := o.policy.Contract.EditReplay(h, coding.Readable(o.req.Header["Accept-Encoding"], status, h, stored))
 	if o.client.grpc {
 		body = o.readableMessage(h, body)
 	}
-	o.client.addCORS(h)
-	o.client.mark(status, h, true, rec.ExpiresAt)
-	o.client.send(status, h, body)
+	return body
 }
 
 // replayBlob replays a response whose body is in the blob store. If the body is not available, it
@@ -84,6 +115,16 @@ func (o *operation) replayBlob(rec onced.Record) bool {
 		o.reportBlob(rec, ref, blob.ErrNotFound)
 		return false
 	}
+	h := outbound.ReplayedHeader(o.policy, rec.Response.Headers)
+	edits := ref.Length <= contract.MaxEdited && o.editsReplay(h)
+	size := int64(blobBuffers)
+	if edits {
+		size += ref.Length
+	}
+	if err := o.replayHold().Await(o.req.Context(), o.g.RequestTimeout, size); err != nil {
+		o.refuse(err)
+		return true
+	}
 	ctx, cancel := context.WithTimeout(o.req.Context(), store.ReadTimeout(ref))
 	defer cancel()
 	body, err := store.OpenVerified(ctx, ref)
@@ -92,13 +133,8 @@ func (o *operation) replayBlob(rec onced.Record) bool {
 		return false
 	}
 	defer body.Close()
-	h := outbound.ReplayedHeader(o.policy, rec.Response.Headers)
-	codings := coding.List(strings.Join(h["Content-Encoding"], ","))
-	readable := coding.Accepts(o.req.Header["Accept-Encoding"], codings) && o.acceptsMessage(h)
-	if ref.Length <= contract.MaxEdited && (o.policy.Contract.ChangesReplay(h) || !readable) {
-		o.g.bodies.add(o.id.Tenant, ref.Length)
-		defer o.g.bodies.add(o.id.Tenant, -ref.Length)
-		var plain bytes.Buffer
+	if edits {
+		plain := bytes.NewBuffer(make([]byte, 0, ref.Length))
 		if err := ref.Copy(body, func(piece []byte) error { plain.Write(piece); return nil }); err != nil {
 			o.reportBlob(rec, ref, err)
 			return false
@@ -111,6 +147,7 @@ func (o *operation) replayBlob(rec onced.Record) bool {
 	o.observe(Replayed, rec.Response.Status)
 	o.client.addCORS(h)
 	o.client.mark(rec.Response.Status, h, true, rec.ExpiresAt)
+	o.client.yield(&o.holds.replay)
 	o.client.start(rec.Response.Status, h, ref.Length)
 	if err := ref.Copy(body, o.client.write); err != nil && o.client.err == nil { // the blob has changed
 		o.reportBlob(rec, ref, err)
@@ -118,6 +155,9 @@ func (o *operation) replayBlob(rec onced.Record) bool {
 	}
 	return true
 }
+
+// blobBuffers is about the memory that reading and decrypting a blob needs.
+const blobBuffers = 160 << 10
 
 // reportBlob reports that a blob cannot be replayed, unless the client has disconnected.
 func (o *operation) reportBlob(rec onced.Record, ref blob.Reference, err error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/internal/errorpage"
+	"github.com/onced/onced/internal/intake"
 )
 
 const (
@@ -47,8 +48,9 @@ type responder struct {
 
 	mu       sync.Mutex // 1xx responses come from a goroutine of net/http
 	started  bool
-	err      error // the first error of a write; nothing more is written after it
-	detached bool  // the handler has returned
+	err      error        // the first error of a write; nothing more is written after it
+	detached bool         // the handler has returned
+	hold     *intake.Hold // see yield
 }
 
 func newResponder(w http.ResponseWriter, r *http.Request, cfg *activeConfig, ct *contract.Contract) *responder {
@@ -122,12 +124,19 @@ func (c *responder) setHeader(h http.Header) {
 	}
 }
 
+// yield lets the response end early if its client stalls while other requests wait for the memory of hold.
+func (c *responder) yield(hold *intake.Hold) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.hold = hold
+}
+
 // write sends a part of the body. It returns an error if the client has disconnected.
 func (c *responder) write(b []byte) error {
 	for piece := range slices.Chunk(b, pieceSize) {
 		if c.err == nil {
 			c.rc.SetWriteDeadline(time.Now().Add(writeTimeout))
-			_, c.err = c.w.Write(piece)
+			c.err = c.hold.Write(c.w, piece, c.rc.SetWriteDeadline)
 		}
 	}
 	return c.err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
@@ -145,11 +144,10 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 	var body []byte
 	if resp.ContentLength <= o.policy.MaxResponse {
 		var err error
-		if body, err = io.ReadAll(io.LimitReader(resp.Body, o.policy.MaxResponse+1)); err != nil {
+		if body, err = o.readResult(resp, resp.Body, timeout); err != nil {
 			o.finishUnknown(brokenBy(ctx, err))
 			return
 		}
-		o.countBody(int64(len(body)))
 	}
 	if resp.ContentLength > o.policy.MaxResponse || int64(len(body)) > o.policy.MaxResponse {
 		o.stream(ctx, resp, timeout, r, body, true)
@@ -267,6 +265,9 @@ func (o *operation) finish(r *response, body []byte, complete bool) {
 	case !o.withholds(r, e, result):
 		o.observe(endOutcome(r.outcome), r.status)
 		o.client.mark(r.status, r.header, false, result.Expires)
+		if e.Response != nil && !e.Response.BodyOmitted { // A retry can get it again.
+			o.client.yield(&o.holds.result)
+		}
 		o.client.send(r.status, r.header, body)
 	}
 }
@@ -480,7 +481,7 @@ func (o *operation) continueAlone(work func(*operation)) {
 	alone := *o
 	alone.client = newResponder(nil, o.req, o.cfg, o.policy.Contract)
 	alone.client.detached, alone.client.err = true, errDetached
-	o.admitted, o.circuit, o.lock, o.bodyBytes = false, nil, nil, 0
+	o.admitted, o.circuit, o.lock, o.holds = false, nil, nil, holds{}
 	o.settled = true
 	o.g.running.add()
 	go func() {

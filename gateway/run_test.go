@@ -536,7 +536,7 @@ func runLate(t *testing.T, route Route, test func(*till)) {
 		test(s)
 		time.Sleep(time.Hour) // until the service has finished
 		limits := s.g.config.Load().limiters[route.Match]
-		if limits.used.Load() != 0 || limits.listeners.used.Load() != 0 || s.g.bodies.free() != s.g.bodies.limit {
+		if limits.used.Load() != 0 || limits.listeners.used.Load() != 0 || s.g.bodies.Used() != 0 {
 			s.t.Error("a slot, a listener, or a body is still counted")
 		}
 	})

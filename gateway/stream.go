@@ -31,7 +31,10 @@ func (o *operation) stream(ctx context.Context, resp *http.Response, timeout *ti
 	upload := o.upload(ctx, large && stored, o.retention(r.status), resp.ContentLength)
 	defer upload.Cancel()
 	upload.Write(start)
-	last := start // not sent yet
+	head := max(len(start)-pieceSize, 0)
+	o.client.write(start[:head])
+	last := slices.Clone(start[head:]) // not sent yet
+	o.holds.result.Release()
 	send := func(piece []byte) {
 		o.client.write(last)
 		last = slices.Clone(piece)
@@ -86,23 +89,36 @@ func (o *operation) relay(body io.Reader, timeout *timeout, send func(piece []by
 
 // eventCopy sends an event stream to the client, and keeps a copy until it exceeds max_response.
 type eventCopy struct {
-	o     *operation
-	data  []byte
-	whole bool // data is all that has arrived
+	o       *operation
+	data    []byte
+	whole   bool  // data is all that has arrived
+	counted int64 // the part of data that counts toward max_body_memory
 }
 
 func (c *eventCopy) send(piece []byte) {
 	switch {
 	case !c.whole:
 	case int64(len(c.data)+len(piece)) > c.o.policy.MaxResponse:
-		c.o.countBody(-int64(len(c.data)))
+		c.o.bodyHold().Add(-c.counted)
+		c.o.holds.result.Release()
 		c.data, c.whole = nil, false
 	default:
-		c.o.countBody(int64(len(piece)))
+		c.count(int64(len(piece)))
 		c.data = append(c.data, piece...)
 	}
 	c.o.client.write(piece)
 	c.o.client.flush()
+}
+
+// count finds the memory for n more bytes. Streams last long, so they use that of other responses only as a last resort.
+func (c *eventCopy) count(n int64) {
+	switch {
+	case c.o.holds.result.Bytes() > 0:
+	case c.o.bodyHold().TryAdd(n):
+		c.counted += n
+	default:
+		c.o.awaitResult(c.o.policy.MaxResponse)
+	}
 }
 
 // abort closes the client's connection, so that the client does not mistake the response for a complete one. status

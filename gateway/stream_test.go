@@ -752,7 +752,7 @@ func TestEditedReplayFromBlobStore(t *testing.T) {
 	}
 	gw.send(charge("k", "x")).expect(t, 409, onced.CodeResponseNotKept)
 	drain(t, gw.g) // a handler can continue for a moment after the client has received the response
-	if n := gw.g.bodies.used; n != 0 {
+	if n := gw.g.bodies.Used(); n != 0 {
 		t.Fatalf("%d bytes are still counted", n)
 	}
 	gw.expectRuns(2)

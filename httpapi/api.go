@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/admin"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/metrics"
 	"github.com/onced/onced/internal/redistable"
@@ -55,6 +57,9 @@ type Config struct {
 	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
 
+	// Memory limits what calls hold. nil = no limit.
+	Memory *intake.Node
+
 	// RepeatFinding receives each refusal of a service, like logs.Findings.Repeat. It can be nil.
 	RepeatFinding func(subject string, f admin.Finding)
 
@@ -84,6 +89,7 @@ func (c Config) withDefaults() Config {
 	if c.RequestTimeout == 0 {
 		c.RequestTimeout = DefaultRequestTimeout
 	}
+	c.Memory = cmp.Or(c.Memory, new(intake.Node))
 	if c.Internal == nil {
 		c.Internal = c.Keeper
 	}

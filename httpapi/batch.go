@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -169,6 +170,10 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 		var result onced.ReserveResult
 		if result, err = b.reserveKey(b.reserveContext, r); err != nil {
 			break
+		}
+		// A wait would delay the other operations. Tiny replays must not depend on the large ones of their batch.
+		if size := replySize(result.Record); size > intake.Small/4 && !b.sent.TryAdd(int64(size)) {
+			return 0, "", nil, intake.ErrNoMemory
 		}
 		status, outcome = reserveStatus(result)
 		body = wire.EncodeReserveResult(result)

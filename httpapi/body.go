@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/usertext"
 	"github.com/onced/onced/internal/wire"
 )
@@ -51,7 +52,7 @@ func (c *call) body(limit int64, tooLarge func() error) ([]byte, error) {
 		return nil, tooLarge()
 	}
 	// MaxBytesReader can close the connection after a long body only through the server's own ResponseWriter.
-	data, err := readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), c.r.ContentLength)
+	data, err := c.readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), limit)
 	_, exceeded := errors.AsType[*http.MaxBytesError](err)
 	switch {
 	case err == nil && usertext.HasUTF16Mark(data):
@@ -60,6 +61,8 @@ func (c *call) body(limit int64, tooLarge func() error) ([]byte, error) {
 		return bytes.TrimPrefix(data, []byte(usertext.Mark)), nil
 	case exceeded:
 		return nil, tooLarge()
+	case err == intake.ErrNoMemory:
+		return nil, err
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body did not arrive in time")
 	case errors.Is(err, io.ErrUnexpectedEOF):
@@ -82,15 +85,38 @@ func decodeInTurn[Arg, Request any](c *call, decode func([]byte, Arg) (Request, 
 	return decode(data, arg)
 }
 
-// readAll reads a body. It trusts only a small length, because the client may send less. length is -1 if it is unknown.
-func readAll(body io.Reader, length int64) ([]byte, error) {
-	if length < 0 || length > 64<<10 {
-		return io.ReadAll(body) // A bytes.Buffer would end with up to twice the size.
+// readAll reads a body of up to limit bytes. Before it reads more than a small part, it waits for the memory for all of it.
+func (c *call) readAll(body io.Reader, limit int64) ([]byte, error) {
+	length := c.r.ContentLength
+	if length >= 0 && length <= intake.Small {
+		data := make([]byte, length)
+		_, err := io.ReadFull(body, data)
+		return data, err
 	}
-	var buf bytes.Buffer
-	buf.Grow(int(length) + bytes.MinRead)
-	_, err := buf.ReadFrom(body)
-	return buf.Bytes(), err
+	var data bytes.Buffer
+	if _, err := data.ReadFrom(io.LimitReader(body, intake.Small)); err != nil || data.Len() < intake.Small {
+		return data.Bytes(), err
+	}
+	if length < 0 {
+		length = limit
+	}
+	if err := c.received.Await(c.r.Context(), intake.Patience, length); err != nil {
+		return nil, err
+	}
+	setDeadline := http.NewResponseController(c.info.ResponseWriter).SetReadDeadline
+	data.Grow(int(c.r.ContentLength) + bytes.MinRead)
+	for {
+		err := c.received.Watch(func() error {
+			_, err := io.CopyN(&data, body, intake.Piece)
+			return err
+		}, setDeadline)
+		if err == io.EOF {
+			return data.Bytes(), nil
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
 }
 
 // checkContentType rejects anything but JSON in UTF-8. This also blocks HTML forms on other websites.

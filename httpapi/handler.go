@@ -44,6 +44,8 @@ type call struct {
 	id      onced.ID // as Table names it; without a key, unless the endpoint is keyed
 	params  params
 	arrived time.Time
+
+	received, sent intake.Hold // the memory of the two bodies
 }
 
 // route returns the handler for a path.
@@ -60,6 +62,8 @@ func (a *api) route(m methods) http.Handler {
 		}
 		c := &call{api: a, w: w, r: r, info: infoOf(w), arrived: time.Now()}
 		c.info.call = e.name
+		defer c.received.Release()
+		defer c.sent.Release()
 		if a.Tracer != nil && e.traced() {
 			c.info.trace = a.Tracer.Start(r.Header)
 			c.r = r.WithContext(tracehook.With(r.Context(), c.info.trace))
@@ -81,6 +85,8 @@ func (c *call) run(e endpoint) error {
 		return err
 	}
 	c.info.tenant = c.fullTenant(c.id.Tenant)
+	c.received = intake.Hold{Budget: &c.Memory.Requests, Tenant: c.info.tenant}
+	c.sent = intake.Hold{Budget: &c.Memory.Replies, Tenant: c.info.tenant}
 	if e.keyed {
 		if c.id.Key, err = keyOf(c.r); err != nil {
 			return err
@@ -96,8 +102,16 @@ func (c *call) run(e endpoint) error {
 	if e.keyed {
 		c.info.id = c.id
 	}
+	if slices.Contains(e.params, "cursor") { // The size of a page is not known before it is in memory.
+		if err := c.sent.Await(c.r.Context(), intake.Patience, pageBytes); err != nil {
+			return err
+		}
+	}
 	return e.serve(c)
 }
+
+// pageBytes is about the memory that a long page of a list needs.
+const pageBytes = 2 << 20
 
 // splitKeyPath returns the encoded key in an encoded path, and what follows it.
 func splitKeyPath(path string) (key, suffix string) {
@@ -145,7 +159,15 @@ func (c *call) operatorContext(unfenced bool) (context.Context, context.CancelFu
 // reply sends a JSON response. outcome is for metrics and logs.
 func (c *call) reply(status int, outcome string, body []byte) {
 	c.info.outcome = outcome
-	sendJSON(c.w, status, body)
+	if len(body) <= intake.Small {
+		sendJSON(c.w, status, body)
+		return
+	}
+	c.received.Release()
+	c.sent.Add(int64(len(body)) - c.sent.Bytes())
+	startJSON(c.w, status, len(body))
+	// An error means that the client is gone.
+	_ = c.sent.Write(c.w, body, http.NewResponseController(c.info.ResponseWriter).SetWriteDeadline)
 }
 
 func (c *call) replyNoContent() {
@@ -158,10 +180,14 @@ func (c *call) replyNoContent() {
 var jsonType, noStore, noSniff = []string{"application/json"}, []string{"no-store"}, []string{"nosniff"}
 
 func sendJSON(w http.ResponseWriter, status int, body []byte) {
-	h := w.Header()
-	h["Content-Type"], h["Cache-Control"], h["Content-Length"] = jsonType, noStore, []string{strconv.Itoa(len(body))}
-	w.WriteHeader(status)
+	startJSON(w, status, len(body))
 	_, _ = w.Write(body) // an error means that the client is gone
+}
+
+func startJSON(w http.ResponseWriter, status, length int) {
+	h := w.Header()
+	h["Content-Type"], h["Cache-Control"], h["Content-Length"] = jsonType, noStore, []string{strconv.Itoa(length)}
+	w.WriteHeader(status)
 }
 
 // fail sends an error response.

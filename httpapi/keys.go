@@ -30,7 +30,10 @@ func (c *call) reserve() error {
 	// A reserve ends when its client disconnects, because nobody would run the operation.
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
-	result, err := c.reserveKey(intake.Individual(ctx), r)
+	result, err := c.sent.Load(ctx, intake.Patience, func() (onced.ReserveResult, int, error) {
+		result, err := c.reserveKey(intake.Individual(ctx), r)
+		return result, replySize(result.Record), err
+	})
 	if err != nil {
 		return err
 	}
@@ -44,6 +47,9 @@ func (c *call) reserve() error {
 	c.reply(status, outcome, wire.EncodeReserveResult(result))
 	return nil
 }
+
+// replySize returns about how much memory the stored response of a record needs, together with its encoding.
+func replySize(r onced.Record) int { return 2 * intake.ResponseSize(r.Response) }
 
 // reserveKey calls Keeper.Reserve. Clients cannot name a service, because a gateway would then look up the operation
 // with its own credentials. Nor can their guards span accounts, because they could then block other tenants. The limits of a
@@ -172,7 +178,10 @@ func (c *call) get() error {
 	}
 	ctx, cancel := c.context(wait, false)
 	defer cancel()
-	record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: wait, Stale: stale})
+	record, err := c.sent.Load(ctx, intake.Patience, func() (onced.Record, int, error) {
+		record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: wait, Stale: stale})
+		return record, replySize(record), err
+	})
 	if err == nil && wait > 0 {
 		err = c.authenticateAgain()
 	}

@@ -33,6 +33,8 @@ type conn struct {
 	readAt time.Time // when the current input was read
 	muted  bool      // the client is gone and gets no more replies, but its remaining commands run
 
+	received, sent intake.Hold // the memory of a large command, and of large replies
+
 	endlessLocks map[string][]byte // their values by key; see noteLocks
 
 	interrupted atomic.Bool
@@ -72,12 +74,13 @@ type (
 
 func newConn(s *Server, accepted net.Conn) *conn {
 	c := &conn{Conn: accepted, server: s, id: s.ids.Add(1), database: "0", readAt: time.Now()}
+	c.received.Budget, c.sent.Budget = &s.Memory.Requests, &s.Memory.Replies
 	c.endlessLocks = map[string][]byte{}
 	if !s.AuthRequired {
 		c.tenant = DefaultUser
 	}
 	c.parser = parser{
-		r: bufio.NewReaderSize(c, inputBufferBytes), largeBytes: &s.largeBytes, anonymous: s.AuthRequired,
+		r: bufio.NewReaderSize(c, inputBufferBytes), await: c.awaitCommand, anonymous: s.AuthRequired,
 		maxBytes: s.MaxValueBytes + maxKeysBytes,
 	}
 	return c
@@ -86,7 +89,8 @@ func newConn(s *Server, accepted net.Conn) *conn {
 // serve runs the client's commands until the connection ends.
 func (c *conn) serve() {
 	defer c.Close()
-	defer c.parser.release()
+	defer c.received.Release()
+	defer c.sent.Release()
 	if m := c.server.Metrics; m != nil {
 		m.RedisConnections(1)
 		defer m.RedisConnections(-1)
@@ -105,6 +109,10 @@ func (c *conn) serve() {
 		}
 		if err != nil {
 			c.fail(err)
+		}
+		if c.received.Bytes() > 0 { // The batch has its arguments.
+			c.run()
+			c.received.Release()
 		}
 	}
 	c.send()
@@ -134,7 +142,7 @@ func (c *conn) fail(err error) {
 	case errors.As(err, &invalid):
 	case partial && errors.Is(err, io.EOF):
 		invalid = "the command is incomplete"
-	case partial && errors.Is(err, os.ErrDeadlineExceeded):
+	case partial && (errors.Is(err, os.ErrDeadlineExceeded) || err == intake.ErrNoMemory):
 		code, invalid = "TRYAGAIN ", "the command did not arrive in time" // Redis would wait, so ERR could go unnoticed.
 	default:
 		c.end(err)
@@ -170,7 +178,11 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	// If the client is gone, its remaining input has also waited during the pause, so readAt must not advance.
 	gone := c.isGone(c.readAt)
-	n, err := c.Conn.Read(p)
+	var n int
+	err := c.received.Watch(func() (err error) {
+		n, err = c.Conn.Read(p)
+		return err
+	}, c.SetReadDeadline)
 	if !gone {
 		c.readAt = time.Now()
 	}
@@ -211,7 +223,7 @@ func (c *conn) send() {
 		return
 	}
 	c.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if _, err := c.Write(c.out.buf); err != nil {
+	if err := c.sent.Write(c.Conn, c.out.buf, c.SetWriteDeadline); err != nil {
 		c.muted = c.isGone(c.readAt) // Its input can still contain results.
 		if !c.muted {
 			c.end(err)
@@ -248,6 +260,13 @@ func (c *conn) write(reply writeReply, writes ...redistable.ValueWrite) error {
 	}
 	if len(c.keys) > 0 || len(c.writes)+len(writes) > redistable.MaxValueWrites {
 		c.run()
+	}
+	if writes[0].ReturnOld && c.server.hasLargeValues.Load() {
+		// A write cannot be repeated after a wait for memory, so a read finds out how much its reply needs.
+		c.run()
+		if _, err := c.readValues([]string{writes[0].Key}, false); err == intake.ErrNoMemory {
+			return replyError(c.failure(err))
+		}
 	}
 	c.writes = append(c.writes, writes...)
 	c.commands = append(c.commands, batched{command: c.current, count: len(writes), writeReply: reply})
@@ -286,9 +305,7 @@ func (c *conn) run() {
 	if len(c.writes) > 0 {
 		results, err = c.writeValues()
 	} else {
-		read, err = c.server.Values.ReadValues(c.server.ctx, redistable.ReadValuesRequest{
-			Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData,
-		})
+		read, err = c.readValues(c.keys, c.noData)
 	}
 	c.auditReads(results, read.Values)
 	batchFailure := c.failure(err)
@@ -323,6 +340,49 @@ func (c *conn) run() {
 		}
 	}
 	c.batch = batch{commands: reuse(c.commands), writes: reuse(c.writes), keys: reuse(c.keys)}
+	if c.sent.Bytes() > 0 {
+		c.send()
+		c.sent.Release()
+	}
+}
+
+// readValues reads values, and counts their memory until the batch has run.
+func (c *conn) readValues(keys []string, noData bool) (redistable.ReadValuesResult, error) {
+	r := redistable.ReadValuesRequest{Tenant: c.tenant, Scope: c.database, Keys: keys, NoData: noData}
+	c.sent.Tenant = c.tenant
+	return c.sent.Load(c.server.ctx, intake.Patience, func() (read redistable.ReadValuesResult, size int, err error) {
+		read, err = c.server.Values.ReadValues(c.server.ctx, r)
+		for _, v := range read.Values {
+			if v != nil {
+				size += 2 * len(v.Data) // The reply is a copy.
+				c.noteSize(len(v.Data))
+			}
+		}
+		return read, size, err
+	})
+}
+
+// noteSize remembers if a value or a command is so large that some hundred of them would matter.
+func (c *conn) noteSize(n int) {
+	if n > 2*intake.Piece {
+		c.server.hasLargeValues.Store(true)
+	}
+}
+
+// awaitCommand is parser.await. Only the first large argument waits, because clients could otherwise wait for each other.
+func (c *conn) awaitCommand(n int) error {
+	c.noteSize(n)
+	held := c.received.Bytes()
+	if held == 0 {
+		c.received.Tenant = c.tenant
+		if c.received.Await(c.server.ctx, intake.Patience, int64(n)+intake.Small) == nil { // It leaves room for options.
+			return nil
+		}
+	} else if int64(n) <= held || c.received.TryAdd(int64(n)-held) {
+		return nil
+	}
+	c.received.Release()
+	return errBusy
 }
 
 // erasedReply is the error for a command that needs an erased value. A null would make the application run its operation again.

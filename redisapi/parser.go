@@ -8,7 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
+
+	"github.com/onced/onced/internal/intake"
 )
 
 // Limits of a command. The parser skips larger ones, so that the client gets an error and can continue.
@@ -17,11 +18,6 @@ const (
 	maxKeysBytes     = 256 << 10 // of the arguments in addition to a value
 	maxNameBytes     = 64        // of a command
 	argumentOverhead = 32        // the memory that an argument needs in addition to its bytes
-
-	// The arguments that take a command past largeArgumentBytes share the limit maxLargeArgumentBytes, for all clients
-	// together.
-	largeArgumentBytes    = 64 << 10
-	maxLargeArgumentBytes = 128 << 20
 
 	// Beyond these limits, which are those of Redis, the parser does not trust the input.
 	maxArguments       = 1 << 20
@@ -38,17 +34,17 @@ func (e protocolError) Error() string { return "Protocol error: " + string(e) }
 // A parser reads the commands of one connection. It never allocates memory for bytes that have not arrived, except for
 // the next few kilobytes.
 type parser struct {
-	r          *bufio.Reader
-	anonymous  bool // the client has to authenticate first
-	maxBytes   int  // the largest command
-	largeBytes *atomic.Int64
+	r         *bufio.Reader
+	anonymous bool // the client has to authenticate first
+	maxBytes  int  // the largest command
+	// await gets the memory for a large command, when its size is known to be at least n. It returns errBusy if there is none.
+	await func(n int) error
 
 	// unfinished identifies the command that has arrived in part. It is 0 between two commands.
 	unfinished int
 	commands   int
 	args       [][]byte
 	data       []byte // the arguments of the current command
-	charged    int64  // the part of largeBytes that belongs to the current command
 }
 
 // next returns the next command. It is valid until the next call, and can be empty. A replyError says that the command
@@ -85,10 +81,11 @@ func (p *parser) next() ([][]byte, error) {
 		if size += length + argumentOverhead; size > p.maxBytes && refused == nil {
 			refused = replyErrorf("ERR the command is too large; expected at most %d bytes", p.maxBytes)
 		}
+		if refused == nil && size > intake.Small {
+			refused = p.await(size)
+		}
 		if refused == nil {
-			if length, err = p.argument(length, size > largeArgumentBytes); err == errBusy {
-				refused, err = err, nil
-			}
+			length, err = 0, p.argument(length, size > intake.Small)
 		}
 		if refused != nil {
 			if len(p.args) > 0 && len(p.args[0]) <= maxNameBytes {
@@ -123,8 +120,6 @@ func (p *parser) release() {
 
 // free frees the memory of the arguments.
 func (p *parser) free() {
-	p.largeBytes.Add(-p.charged)
-	p.charged = 0
 	clear(p.args)
 	p.args, p.data = p.args[:0], p.data[:0]
 	if cap(p.data) > inputBufferBytes || cap(p.args) > inputBufferBytes/argumentOverhead {
@@ -162,9 +157,8 @@ func (p *parser) length() (int, error) {
 
 const errBusy = replyError("TRYAGAIN the server is receiving too many large values")
 
-// argument reads an argument without the end of its line. If the command is large and the shared limit is reached, it
-// returns errBusy and the number of bytes that it has not read.
-func (p *parser) argument(length int, large bool) (unread int, err error) {
+// argument reads an argument without the end of its line.
+func (p *parser) argument(length int, large bool) error {
 	if large {
 		p.data = nil // The earlier arguments would keep each array that it outgrows.
 	}
@@ -176,25 +170,12 @@ func (p *parser) argument(length int, large bool) (unread int, err error) {
 		}
 		n, err := p.r.Read(p.data[filled:min(end, cap(p.data))])
 		p.data = p.data[:filled+n]
-		// Only bytes that have arrived count, so that clients cannot block each other.
-		if large && !p.charge(n) && err == nil {
-			err = errBusy
-		}
 		if err != nil {
-			return end - len(p.data), err
+			return err
 		}
-	}
-	if large && !p.charge(argumentOverhead) {
-		return 0, errBusy
 	}
 	p.args = append(p.args, p.data[start:len(p.data):len(p.data)])
-	return 0, nil
-}
-
-// charge counts n bytes until the command ends. It reports whether they are within the shared limit.
-func (p *parser) charge(n int) bool {
-	p.charged += int64(n)
-	return p.largeBytes.Add(int64(n)) <= maxLargeArgumentBytes
+	return nil
 }
 
 // parseInt parses an integer in its only valid form: without a plus sign, spaces, or leading zeros.

@@ -8,13 +8,12 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/iotest"
 )
 
 func newTestParser(r io.Reader) *parser {
-	return &parser{r: bufio.NewReaderSize(r, inputBufferBytes), maxBytes: defaultMaxValueBytes, largeBytes: new(atomic.Int64)}
+	return &parser{r: bufio.NewReaderSize(r, inputBufferBytes), maxBytes: defaultMaxValueBytes, await: func(int) error { return nil }}
 }
 
 func TestProtocolErrors(t *testing.T) {
@@ -90,22 +89,23 @@ func TestTooLarge(t *testing.T) {
 	c.expect("-UNSUPPORTED the key has 16385 bytes; expected at most 16384\n", "GET", strings.Repeat("x", 16385))
 	c.expect("-ERR invalid expire time in 'set' command\n", "SET", "k", "v", "PX", "9223372036854775807")
 	c.expect("-ERR invalid expire time in 'expire' command\n", "EXPIRE", "k", "9223372036854775")
-	server.largeBytes.Add(maxLargeArgumentBytes)
-	large := strings.Repeat("x", largeArgumentBytes+1)
-	c.expect("-TRYAGAIN the server is receiving too many large values\n", "SET", "k", large)
-	server.largeBytes.Add(-maxLargeArgumentBytes)
+	large := strings.Repeat("x", 65537)
 	c.expect("-UNSUPPORTED the value has 65537 bytes; expected at most 1000\n", "SET", "k", large)
 	c.expect("$-1\n", "GET", "k")
-	if n := server.largeBytes.Load(); n != 0 {
+	if n := server.Memory.Requests.Used(); n != 0 {
 		t.Errorf("%d large bytes remain", n)
 	}
 }
 
-// TestAnnouncedBytes verifies that a client cannot use up the limit for large arguments without sending them.
-func TestAnnouncedBytes(t *testing.T) {
-	p := newTestParser(strings.NewReader("*1\r\n$100000\r\nabc"))
-	if _, err := p.next(); err == nil || p.largeBytes.Load() != 3 {
-		t.Errorf("got %v, and %d bytes count", err, p.largeBytes.Load())
+// TestCommandWithoutMemory verifies that the parser skips a command that gets no memory, and reads the next one.
+func TestCommandWithoutMemory(t *testing.T) {
+	p := newTestParser(strings.NewReader(encode("SET", "k", strings.Repeat("x", 100_000)) + encode("GET", "k")))
+	p.await = func(int) error { return errBusy }
+	if args, err := p.next(); err != errBusy || len(args) != 1 || string(args[0]) != "SET" {
+		t.Errorf("got %.20q and %v", args, err)
+	}
+	if args, err := p.next(); err != nil || len(args) != 2 {
+		t.Errorf("got %.20q and %v", args, err)
 	}
 }
 

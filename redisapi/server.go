@@ -40,10 +40,11 @@ type Config struct {
 	Identify func(ctx context.Context, user, password string) (Caller, error)
 	// Admit returns an error if a tenant may not start another operation now. nil = no limit.
 	Admit         func(tenant string) error
-	AuthRequired  bool        // clients must authenticate before other commands
-	TLS           *tls.Config // nil = no encryption
-	MaxKeys       int64       // the quota of each tenant; 0 = no limit
-	MaxValueBytes int         // the largest value; defaults to 1 MiB
+	AuthRequired  bool         // clients must authenticate before other commands
+	TLS           *tls.Config  // nil = no encryption
+	MaxKeys       int64        // the quota of each tenant; 0 = no limit
+	MaxValueBytes int          // the largest value; defaults to 1 MiB
+	Memory        *intake.Node // nil = no limit
 	InFlight      InFlight
 	MoreInFlight  []InFlight       // for further applications; the first one that matches a value applies
 	Logger        *slog.Logger     // nil = none
@@ -62,17 +63,17 @@ type InFlight struct {
 // Server serves the Redis protocol.
 type Server struct {
 	Config
-	maxBatchReads int             // the number of values that one request can read, whatever their size
-	ctx           context.Context // ends when Shutdown stops waiting
-	cancel        context.CancelFunc
-	paused        intake.PauseDetector
-	audit         *logs.Audit
-	refusals      refusals
-	markers       redistable.MarkerList
-	scripts       scripts
-	largeBytes    atomic.Int64 // the size of the large arguments that are being received or processed
-	ids           atomic.Int64 // the number of connections so far
-	credentials   atomic.Int64 // counts the calls of CredentialsChanged
+	maxBatchReads  int             // the number of values that one request can read, whatever their size
+	ctx            context.Context // ends when Shutdown stops waiting
+	cancel         context.CancelFunc
+	paused         intake.PauseDetector
+	audit          *logs.Audit
+	refusals       refusals
+	markers        redistable.MarkerList
+	scripts        scripts
+	hasLargeValues atomic.Bool  // a client has sent or received one
+	ids            atomic.Int64 // the number of connections so far
+	credentials    atomic.Int64 // counts the calls of CredentialsChanged
 
 	mu       sync.Mutex
 	stopping bool
@@ -84,6 +85,7 @@ type Server struct {
 // NewServer returns a server that does not listen yet.
 func NewServer(c Config) *Server {
 	c.MaxValueBytes = cmp.Or(c.MaxValueBytes, defaultMaxValueBytes)
+	c.Memory = cmp.Or(c.Memory, new(intake.Node))
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

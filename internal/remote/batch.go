@@ -27,6 +27,10 @@ const (
 	// MaxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
 	MaxGatherTime = 5 * time.Millisecond
 
+	// A lane is crowded with this many requests in flight. Each one needs a connection, which is lost if it times out. Handshakes
+	// would make a slow node even slower, so a crowded lane combines all calls that it can, and lets them gather longer.
+	crowdedRequests = 16
+
 	// A batch with this many calls or bytes leaves immediately. Proxies often refuse bodies above 1 MiB.
 	maxBatchCalls = 256
 	maxBatchBytes = 256 << 10
@@ -119,8 +123,9 @@ func (l *lane) join(m *member, cluster string) *batch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b, key := l.next, laneKey{m.r.id.Scope, m.r.id.Key}
+	prefersAlone := m.r.repeated || l.stalled.Load() > 0
 	switch {
-	case b == nil && !l.busy(), l.stalled.Load() > 0, m.began.Before(l.aloneUntil),
+	case b == nil && !l.busy(), prefersAlone && !l.crowded(), m.began.Before(l.aloneUntil),
 		b != nil && b.cluster != cluster,
 		l.keys[key]: // A node runs the operations on a key one after the other, and the whole batch would wait for that.
 		l.requests++
@@ -128,7 +133,11 @@ func (l *lane) join(m *member, cluster string) *batch {
 		return nil
 	case b == nil:
 		b = newBatch(l, cluster)
-		b.timer = time.AfterFunc(MaxGatherTime, func() { l.overdue(b) })
+		gatherTime := MaxGatherTime
+		if prefersAlone { // The lane is crowded.
+			gatherTime = m.timeout / 20
+		}
+		b.timer = time.AfterFunc(gatherTime, func() { l.overdue(b) })
 		l.next = b
 	}
 	l.keys[key] = true
@@ -141,6 +150,21 @@ func (l *lane) join(m *member, cluster string) *batch {
 
 // busy reports whether calls gather. The caller must hold mu.
 func (l *lane) busy() bool { return l.requests >= busyRequests && l.calls >= BusyCalls }
+
+// crowded requires mu.
+func (l *lane) crowded() bool { return l.requests >= crowdedRequests }
+
+// startHedge reports whether the lane has room for a second copy of a call. The caller must then call ended.
+func (l *lane) startHedge() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.crowded() {
+		return false
+	}
+	l.requests++
+	l.calls++
+	return true
+}
 
 // ended records the end of a request with a number of calls.
 func (l *lane) ended(calls int) {
@@ -387,7 +411,13 @@ func (b *batch) await(ctx context.Context, m *member) (role string, f *failure) 
 // hedge also sends a reserve alone. It could be a replay, which needs no majority and must not wait for the other
 // members. Both copies have the same owner, like the tries of a call.
 func (b *batch) hedge(ctx context.Context, m *member) (role string, f *failure) {
-	if m.ended() {
+	for m.ended() || !b.lane.startHedge() {
+		select {
+		case <-time.After(stallTime):
+			continue
+		case <-b.done:
+		case <-m.try.ctx.Done():
+		}
 		return b.finish(ctx, m)
 	}
 	hedging, stop := context.WithCancel(ctx) // ends early if the copy in the batch succeeds
@@ -402,6 +432,7 @@ func (b *batch) hedge(ctx context.Context, m *member) (role string, f *failure) 
 		}
 	}()
 	role, alone := b.sendAlone(hedging, m)
+	b.lane.ended(1)
 	if alone == nil {
 		b.leave(m)
 		return role, nil

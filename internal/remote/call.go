@@ -85,7 +85,12 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		mayHaveApplied := !f.unsent && !f.final
 		k.uncertain = k.uncertain || f.earlier || mayHaveApplied
-		r.op = "" // Later tries are sent alone, so that a batch that always fails cannot make the call fail.
+		// Later tries are sent alone, so that a batch that always fails cannot make the call fail. After a timeout, that
+		// applies only while the lane is not crowded.
+		r.repeated = true
+		if !f.timeout {
+			r.op = ""
+		}
 		if f.final && len(k.nodes) == 1 && k.nodes[i].refusals > 0 {
 			continue // The other nodes behind a load balancer need no pause.
 		}

@@ -43,6 +43,8 @@ type Config struct {
 	IsNested func(context.Context) bool
 	// Unauthenticated is called whenever a node does not accept the token, even if another one does. It can be nil.
 	Unauthenticated func(node string)
+	// AwaitMemory is called before a large response is read, and release after it is decoded. It can be nil.
+	AwaitMemory func(ctx context.Context, length int64) (release func(), err error)
 }
 
 func (c Config) withDefaults() Config {

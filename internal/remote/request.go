@@ -34,6 +34,7 @@ type request struct {
 	unlimited bool // ignore Config.Rounds
 	begins    bool // it is the reserve of an operation, which a long outage refuses at once
 
+	repeated        bool // a try has failed
 	mayWithholdWait bool // see call.withholdsWait
 	uncertain       bool // set by doAndDecode if the request may have taken effect in spite of an error
 
@@ -123,6 +124,13 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 		return role, tooLong(node, limit)
 	}
 	t.limit(timeout, response.ContentLength)
+	if c.AwaitMemory != nil && response.ContentLength > maxCombinedBody {
+		release, err := c.AwaitMemory(ctx, response.ContentLength)
+		if err != nil {
+			return role, &failure{problem: unavailable("there is no memory for the response from %s", node)}
+		}
+		defer release()
+	}
 	data, err := readBody(response, limit)
 	switch {
 	case err != nil:

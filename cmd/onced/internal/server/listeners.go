@@ -72,7 +72,7 @@ func (l *listeners) closePorts() {
 }
 
 func (l *listeners) openGateway(c gateway.Config, d gateway.Deps) (err error) {
-	d.Tracer = l.tracer
+	d.Tracer, d.Memory = l.tracer, usableMemory()
 	if l.gateway, err = gateway.New(c, d); err != nil {
 		return err
 	}

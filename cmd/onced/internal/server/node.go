@@ -105,6 +105,7 @@ type nodeServer struct {
 	clusterTLS     *peer.TLS // nil if the cluster port uses cleartext
 	node           node
 	limits         *intake.Limits
+	memory         intake.Node
 	limited        onced.Keeper               // the node with the limits of the tenants, which the API and the gateway share
 	backups        *backup.Scheduler          // nil unless backups are scheduled
 	encryptionKeys atomic.Pointer[crypt.Ring] // nil until they are reloaded
@@ -232,6 +233,8 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 func (s *nodeServer) openHandlers() error {
 	s.limits = intake.NewLimits(intake.LimitsConfig{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
 	s.limited = s.limits.Keeper(s.node)
+	s.memory.Requests.SetLimit(usableMemory()/16, false)
+	s.memory.Replies.SetLimit(usableMemory()/16, false)
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck(), Cluster: s.node}
 	if s.credentials != nil {
 		s.credentials.UseCluster(s.node)
@@ -267,6 +270,7 @@ func (s *nodeServer) openHandlers() error {
 			Tokens:           s.clusterTokens(),
 			Reporter:         &s.reports,
 			RepeatFinding:    s.node.RepeatFinding,
+			Memory:           &s.memory,
 			Metrics:          s.metrics,
 			Tracer:           s.tracer,
 			Logger:           s.log,

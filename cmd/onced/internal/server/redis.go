@@ -20,6 +20,7 @@ func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 		AuthRequired:  s.credentials != nil,
 		MaxKeys:       int64(s.settings.TenantMaxKeys),
 		MaxValueBytes: int(s.settings.MaxResponseBytes),
+		Memory:        &s.memory,
 		Logger:        s.log,
 		Metrics:       m,
 	}

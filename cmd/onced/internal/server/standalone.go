@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/internal/admin"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/disk"
+	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/logs"
 	"github.com/onced/onced/internal/remote"
 	"github.com/onced/onced/internal/reports"
@@ -42,6 +43,7 @@ type standaloneGateway struct {
 	dialer    *certificate.Dialer // nil without ca
 	transport *http.Transport     // of cluster
 	cluster   *remote.Client
+	responses intake.Budget   // of the nodes, while they are read and decoded
 	reports   *reports.Sender // nil until the gateway serves
 
 	readiness struct {
@@ -88,6 +90,7 @@ func (g *standaloneGateway) certificates() []admin.Certificate { return g.gatewa
 
 func (g *standaloneGateway) open(context.Context) (err error) {
 	g.transport = g.newTransport()
+	g.responses.SetLimit(usableMemory()/16, true)
 	g.cluster, err = remote.New(remote.Config{
 		Nodes: g.settings.NodeList, ClusterID: g.settings.ClusterID, Token: *g.token.Load(), Transport: g.transport, Logger: g.log,
 		Service:    onced.DefaultService, // With an operator's token, it would otherwise look up the keys of all services.
@@ -95,11 +98,18 @@ func (g *standaloneGateway) open(context.Context) (err error) {
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
 
 		Unauthenticated: g.noteUnauthenticated,
+		AwaitMemory:     g.awaitMemory,
 	})
 	if err != nil {
 		return cli.Refuse(err)
 	}
 	return nil
+}
+
+// awaitMemory is remote.Config.AwaitMemory.
+func (g *standaloneGateway) awaitMemory(ctx context.Context, length int64) (release func(), err error) {
+	hold := &intake.Hold{Budget: &g.responses}
+	return hold.Release, hold.Await(ctx, g.settings.RequestTimeout, 2*length)
 }
 
 // noteUnauthenticated reports that a node does not accept the gateway's token. The node cannot report that itself, because

@@ -1,0 +1,122 @@
+package gateway
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/intake"
+)
+
+// budgets limit the memory of the requests in flight. A request that holds one can wait only for a later one.
+type budgets struct {
+	bodies  intake.Budget // of requests, and the copies of event streams and observed bodies: max_body_memory
+	delayed intake.Budget // the requests that a breaker delays, whose bodies also count in bodies
+	results intake.Budget // the responses of running operations
+	replays intake.Budget // stored responses
+	edited  intake.Budget // replays that were decoded or changed
+	work    intake.Budget // decoding and comparing, which never wait for a client
+}
+
+// limitMemory divides the memory of the process.
+func (g *Gateway) limitMemory(cfg *activeConfig) {
+	bodies, shared := cfg.BodyMemory, cfg.Account.Single()
+	if cfg.source.MaxBodyMemory == "" && g.Memory > 0 {
+		safe := g.Memory / 4
+		if g.InNode { // The table's cache needs a quarter too.
+			safe /= 2
+		}
+		for _, p := range cfg.Policies {
+			safe = max(safe, 2*p.MaxRequest) // A compressed body counts twice.
+		}
+		bodies = min(bodies, safe)
+	}
+	g.bodies.SetLimit(bodies, shared)
+	g.delayed.SetLimit(bodies/2, shared)
+	for _, b := range []*intake.Budget{&g.results, &g.replays, &g.edited, &g.work} {
+		b.SetLimit(g.Memory/16, shared)
+	}
+}
+
+// holds are what an operation has in the budgets until it ends.
+type holds struct{ body, result, replay intake.Hold }
+
+func (o *operation) newHold(b *intake.Budget) intake.Hold {
+	return intake.Hold{Budget: b, Tenant: o.id.Tenant}
+}
+
+// bodyHold returns the operation's hold in bodies. It moves its bytes if the operation has got another tenant.
+func (o *operation) bodyHold() *intake.Hold {
+	h := &o.holds.body
+	if n := h.Bytes(); n == 0 || h.Tenant != o.id.Tenant {
+		h.Release()
+		*h = o.newHold(&o.g.bodies)
+		h.Add(n)
+	}
+	return h
+}
+
+// replayHold returns an empty hold in replays, which lasts until the operation ends.
+func (o *operation) replayHold() *intake.Hold {
+	o.holds.replay.Release()
+	o.holds.replay = o.newHold(&o.g.replays)
+	return &o.holds.replay
+}
+
+// awaitWork waits for the memory to decode or compare n bytes, which needs several times as much. The caller must
+// call done. The wait has no deadline, because such work does no I/O.
+func (o *operation) awaitWork(n int64) (done func()) {
+	if n <= intake.Small {
+		return func() {}
+	}
+	h := o.newHold(&o.g.work)
+	h.Take(8 * n)
+	return h.Release
+}
+
+// decodedSize returns how large n bytes can become when they are decoded, up to limit.
+func decodedSize(n int, codings string, limit int64) int64 {
+	const gzipRatio = 1032 // at most
+	switch codings {
+	case "", "identity":
+		return int64(n)
+	case "gzip":
+		return min(int64(n)*gzipRatio, limit)
+	}
+	return limit
+}
+
+// awaitResult waits for the memory for n bytes of the service's response. It cannot fail, because the response would be lost.
+// Meanwhile, the service's connection is not read, and the lease is renewed. The route's timeout must be paused.
+func (o *operation) awaitResult(n int64) {
+	o.holds.result = o.newHold(&o.g.results)
+	o.holds.result.Take(n)
+}
+
+// readResult reads the body of the service's response, but at most one byte more than max_response.
+func (o *operation) readResult(resp *http.Response, source io.Reader, timeout *timeout) ([]byte, error) {
+	size := o.policy.MaxResponse + 1
+	source = io.LimitReader(source, size)
+	body, err := io.ReadAll(io.LimitReader(source, intake.Small))
+	if err != nil || len(body) < intake.Small {
+		return body, err
+	}
+	if resp.ContentLength >= 0 {
+		size = min(size, resp.ContentLength)
+	}
+	timeout.pause()
+	o.awaitResult(size)
+	timeout.resume()
+	body, err = io.ReadAll(io.MultiReader(bytes.NewReader(body), source))
+	o.holds.result.Add(min(int64(len(body))-o.holds.result.Bytes(), 0))
+	return body, err
+}
+
+// loadRecord calls read, and counts the response of its record. It calls read again if it had to wait for memory.
+func (o *operation) loadRecord(read func() (onced.Record, error)) (onced.Record, error) {
+	return o.replayHold().Load(o.req.Context(), o.g.RequestTimeout, func() (onced.Record, int, error) {
+		rec, err := read()
+		return rec, intake.ResponseSize(rec.Response), err
+	})
+}

@@ -1,0 +1,254 @@
+package intake
+
+import (
+	"context"
+	"io"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// This file limits the memory that a process holds for its callers.
+//
+// Each use of memory has its own Budget, so that slow readers of replays cannot take what a running operation needs. A
+// caller waits only while it has nothing in that Budget, so callers cannot wait for each other.
+
+// Small is the number of bytes that a caller gets from a full Budget. Its connection costs about as much.
+const Small = 16 << 10
+
+// ErrNoMemory is the problem for a caller that has waited in vain. The key may have been used, so it must not change.
+var ErrNoMemory error = &onced.Problem{
+	Code: onced.CodeUnavailable, RetryAfter: time.Second,
+	Detail: "too many large requests or responses are in flight; try again with the same key",
+}
+
+// Budget counts bytes in memory. A tenant can use half of them, so that it cannot block all others.
+// It is safe for concurrent use. The zero value has no limit.
+type Budget struct {
+	Meter func(change int64) // can be nil
+
+	mu          sync.Mutex
+	limit, used int64
+	shared      bool
+	byTenant    map[string]int64
+	waiting     []*Hold // in the order of their arrival
+}
+
+// SetLimit sets the limit in bytes. shared lets one tenant use all of it.
+func (b *Budget) SetLimit(limit int64, shared bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.limit, b.shared = limit, shared
+}
+
+// Used returns the number of bytes that are counted.
+func (b *Budget) Used() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// Hold is what one caller has in a Budget. Its methods must not be called concurrently, except for Add and TryAdd.
+type Hold struct {
+	Budget *Budget
+	Tenant string // must not change while the Hold has bytes
+
+	bytes   int64
+	wanted  int64         // while it waits
+	granted chan struct{} // closed when it has what it wanted
+}
+
+// Bytes returns the number of bytes that h counts.
+func (h *Hold) Bytes() int64 { return h.bytes }
+
+// fits reports whether there is room for n more bytes, if h then has total bytes. It requires the Budget's lock.
+func (h *Hold) fits(n, total int64) bool {
+	b := h.Budget
+	limit, small := b.limit, min(Small, b.limit>>10)
+	if limit == 0 || total <= small {
+		return true
+	}
+	if total <= 8*small { // Large callers leave room for ordinary ones.
+		limit += limit / 4
+	}
+	others := b.byTenant[h.Tenant] - h.bytes
+	withinShare := b.shared || others == 0 || 2*(others+h.bytes+n) <= limit
+	return withinShare && b.used+n <= limit
+}
+
+// count requires the Budget's lock.
+func (h *Hold) count(n int64) {
+	b := h.Budget
+	if b.byTenant == nil {
+		b.byTenant = map[string]int64{}
+	}
+	h.bytes += n
+	b.used += n
+	b.byTenant[h.Tenant] += n
+	if b.byTenant[h.Tenant] == 0 {
+		delete(b.byTenant, h.Tenant)
+	}
+	if b.Meter != nil {
+		b.Meter(n)
+	}
+}
+
+// Fits reports whether TryAdd would count n more bytes now.
+func (h *Hold) Fits(n int64) bool {
+	h.Budget.mu.Lock()
+	defer h.Budget.mu.Unlock()
+	return h.fits(n, h.bytes+n)
+}
+
+// TryAdd counts n more bytes, and reports whether they fit. Otherwise, it counts nothing.
+func (h *Hold) TryAdd(n int64) bool {
+	h.Budget.mu.Lock()
+	defer h.Budget.mu.Unlock()
+	ok := h.fits(n, h.bytes+n)
+	if ok {
+		h.count(n)
+	}
+	return ok
+}
+
+// Add counts n more bytes, even if they do not fit. n can be negative.
+func (h *Hold) Add(n int64) {
+	if n == 0 {
+		return
+	}
+	b := h.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	h.count(n)
+	if n < 0 {
+		b.waiting = slices.DeleteFunc(b.waiting, (*Hold).grant)
+	}
+}
+
+// Release frees the bytes of h, which can be used again.
+func (h *Hold) Release() { h.Add(-h.bytes) }
+
+// grant gives h what it wants if any room is left, and reports whether it did. If all of it had to fit, smaller callers
+// could overtake it forever. One caller counts for at most half, so that other tenants do not wait for it.
+func (h *Hold) grant() bool {
+	ok := h.fits(1, h.wanted)
+	if ok {
+		h.count(min(h.wanted, h.Budget.limit/2))
+		close(h.granted)
+	}
+	return ok
+}
+
+// Await replaces the bytes of h with n. It waits for room, and returns ErrNoMemory if patience or ctx ends first.
+func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error {
+	h.Release()
+	b := h.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	h.wanted, h.granted = n, make(chan struct{})
+	if h.grant() {
+		return nil
+	}
+	b.waiting = append(b.waiting, h)
+	b.mu.Unlock()
+	select {
+	case <-h.granted:
+	case <-ctx.Done():
+	case <-time.After(patience):
+	}
+	b.mu.Lock()
+	if i := slices.Index(b.waiting, h); i >= 0 {
+		b.waiting = slices.Delete(b.waiting, i, i+1)
+		return ErrNoMemory
+	}
+	return nil
+}
+
+// Take is Await without a time limit, for work that must not fail.
+func (h *Hold) Take(n int64) { _ = h.Await(context.Background(), math.MaxInt64, n) }
+
+// Load calls load, and counts the size that it returns. It is for reads whose size is not known in advance. If there is no
+// room, it drops the result, waits for up to patience, and calls load again. So load must be safe to repeat if its size is not 0.
+func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, load func() (T, int, error)) (T, error) {
+	result, size, err := load()
+	if size <= Small || h.TryAdd(int64(size)) {
+		return result, err
+	}
+	if err := h.Await(ctx, patience, int64(size)); err != nil {
+		return *new(T), err
+	}
+	result, size, err = load()
+	h.Add(int64(size) - h.bytes)
+	return result, err
+}
+
+// A client has stalled if it takes longer than stallTime for a Piece of that many bytes.
+const (
+	Piece     = 64 << 10
+	stallTime = time.Second
+)
+
+// Watch calls move, which reads a Piece from a client or writes one to it. If the client stalls while other callers wait
+// for its memory, Watch ends move with setDeadline, and returns ErrNoMemory. h can be nil.
+func (h *Hold) Watch(move func() error, setDeadline func(time.Time) error) error {
+	if h == nil || h.bytes == 0 {
+		return move()
+	}
+	moved, isCut := make(chan struct{}), make(chan bool, 1)
+	timer := time.AfterFunc(stallTime, func() { isCut <- h.cutWhenNeeded(moved, setDeadline) })
+	err := move()
+	close(moved)
+	if !timer.Stop() && <-isCut {
+		return ErrNoMemory
+	}
+	return err
+}
+
+// Write writes data to a client, and watches each Piece.
+func (h *Hold) Write(w io.Writer, data []byte, setDeadline func(time.Time) error) error {
+	for piece := range slices.Chunk(data, Piece) {
+		if err := h.Watch(func() error { _, err := w.Write(piece); return err }, setDeadline); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cutWhenNeeded ends a stalled transfer as soon as another caller needs its memory. It returns false if it moves first.
+func (h *Hold) cutWhenNeeded(moved <-chan struct{}, setDeadline func(time.Time) error) bool {
+	for !h.isNeeded() {
+		select {
+		case <-moved:
+			return false
+		case <-time.After(stallTime / 4):
+		}
+	}
+	return setDeadline(time.Unix(1, 0)) == nil
+}
+
+func (h *Hold) isNeeded() bool {
+	b := h.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.waiting, func(other *Hold) bool { return other.Tenant == h.Tenant || b.used >= b.limit })
+}
+
+// ResponseSize returns about how much memory a stored response takes. r can be nil.
+func ResponseSize(r *onced.Response) (size int) {
+	if r == nil {
+		return 0
+	}
+	for _, h := range r.Headers {
+		size += len(h.Name) + len(h.Value)
+	}
+	return size + len(r.Body)
+}
+
+// Node has the budgets that the API and the Redis port of a node share.
+type Node struct{ Requests, Replies Budget }
+
+// Patience is how long their callers wait for memory. It is shorter than one try of a client.
+const Patience = 3 * time.Second
