@@ -115,7 +115,7 @@ func (o *operation) readResult(resp *http.Response, source io.Reader, timeout *t
 
 // loadRecord calls read, and counts the response of its record. It calls read again if it had to wait for memory.
 func (o *operation) loadRecord(read func() (onced.Record, error)) (onced.Record, error) {
-	return o.replayHold().Load(o.req.Context(), o.g.RequestTimeout, func() (onced.Record, int, error) {
+	return o.replayHold().Load(o.req.Context(), o.g.RequestTimeout, o.id, func() (onced.Record, int, error) {
 		rec, err := read()
 		return rec, intake.ResponseSize(rec.Response), err
 	})

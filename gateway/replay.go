@@ -68,7 +68,7 @@ func (o *operation) sendReplay(rec onced.Record, h http.Header, body []byte) {
 		hold, stored, storedHeader := o.newHold(&o.g.edited), body, h
 		defer hold.Release()
 		var err error
-		body, err = hold.Load(o.req.Context(), o.g.RequestTimeout, func() ([]byte, int, error) {
+		body, err = hold.Load(o.req.Context(), o.g.RequestTimeout, o.id, func() ([]byte, int, error) {
 			h = storedHeader.Clone()
 			edited := o.edit(status, h, stored)
 			return edited, len(edited), nil

@@ -168,12 +168,8 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 	switch r := request.(type) {
 	case onced.ReserveRequest:
 		var result onced.ReserveResult
-		if result, err = b.reserveKey(b.reserveContext, r); err != nil {
+		if result, err = b.reserve(r); err != nil {
 			break
-		}
-		// A wait would delay the other operations. Tiny replays must not depend on the large ones of their batch.
-		if size := replySize(result.Record); size > intake.Small/4 && !b.sent.TryAdd(int64(size)) {
-			return 0, "", nil, intake.ErrNoMemory
 		}
 		status, outcome = reserveStatus(result)
 		body = wire.EncodeReserveResult(result)
@@ -200,6 +196,22 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 		body = wire.EncodeRenewResult(record)
 	}
 	return status, outcome, body, err
+}
+
+// reserve is reserveKey with the memory for a replay. It does not wait for that, because the other operations would too.
+func (b *batch) reserve(r onced.ReserveRequest) (onced.ReserveResult, error) {
+	expected := b.Memory.Replies.Expected(r.ID)
+	if expected > 0 && !b.sent.TryAdd(expected) {
+		return onced.ReserveResult{}, intake.ErrNoMemory
+	}
+	result, err := b.reserveKey(b.reserveContext, r)
+	size := replySize(result.Record.Response)
+	b.Memory.Replies.Expect(r.ID, size)
+	// Tiny replays must not depend on the large ones of their batch.
+	if more := int64(size) - expected; more > intake.Small/4 && !b.sent.TryAdd(more) {
+		return onced.ReserveResult{}, intake.ErrNoMemory
+	}
+	return result, err
 }
 
 // describeRequest returns the name of the call for a request, and its key.

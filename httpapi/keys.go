@@ -30,9 +30,9 @@ func (c *call) reserve() error {
 	// A reserve ends when its client disconnects, because nobody would run the operation.
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
-	result, err := c.sent.Load(ctx, intake.Patience, func() (onced.ReserveResult, int, error) {
+	result, err := c.sent.Load(ctx, intake.Patience, c.id, func() (onced.ReserveResult, int, error) {
 		result, err := c.reserveKey(intake.Individual(ctx), r)
-		return result, replySize(result.Record), err
+		return result, replySize(result.Record.Response), err
 	})
 	if err != nil {
 		return err
@@ -48,8 +48,8 @@ func (c *call) reserve() error {
 	return nil
 }
 
-// replySize returns about how much memory the stored response of a record needs, together with its encoding.
-func replySize(r onced.Record) int { return 2 * intake.ResponseSize(r.Response) }
+// replySize returns about how much memory a stored response needs, together with its encoding.
+func replySize(r *onced.Response) int { return 2 * intake.ResponseSize(r) }
 
 // reserveKey calls Keeper.Reserve. Clients cannot name a service, because a gateway would then look up the operation
 // with its own credentials. Nor can their guards span accounts, because they could then block other tenants. The limits of a
@@ -111,6 +111,7 @@ func (c *call) complete() error {
 	ctx, cancel := c.context(0, true)
 	defer cancel()
 	r.ByLookup = c.isByLookup()
+	c.Memory.Replies.Expect(c.id, replySize(r.Response))
 	record, err := c.Keeper.Complete(ctx, r)
 	c.warnOfLostResult(record, r.Response)
 	return c.replyRecord(record, err)
@@ -178,9 +179,9 @@ func (c *call) get() error {
 	}
 	ctx, cancel := c.context(wait, false)
 	defer cancel()
-	record, err := c.sent.Load(ctx, intake.Patience, func() (onced.Record, int, error) {
+	record, err := c.sent.Load(ctx, intake.Patience, c.id, func() (onced.Record, int, error) {
 		record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: wait, Stale: stale})
-		return record, replySize(record), err
+		return record, replySize(record.Response), err
 	})
 	if err == nil && wait > 0 {
 		err = c.authenticateAgain()

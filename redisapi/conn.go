@@ -261,13 +261,16 @@ func (c *conn) write(reply writeReply, writes ...redistable.ValueWrite) error {
 	if len(c.keys) > 0 || len(c.writes)+len(writes) > redistable.MaxValueWrites {
 		c.run()
 	}
-	if writes[0].ReturnOld && c.server.hasLargeValues.Load() {
-		// A write cannot be repeated after a wait for memory, so a read finds out how much its reply needs.
-		c.run()
-		if _, err := c.readValues([]string{writes[0].Key}, false); err == intake.ErrNoMemory {
-			return replyError(c.failure(err))
+	if writes[0].ReturnOld { // A write cannot be repeated, so it waits for the memory that its reply is expected to need.
+		if size := c.sent.Budget.Expected(c.valueID(writes[0].Key)); size > 0 {
+			c.run()
+			c.sent.Tenant = c.tenant
+			if err := c.sent.Await(c.server.ctx, intake.Patience, size); err != nil {
+				return replyError(c.failure(err))
+			}
 		}
 	}
+	c.sent.Budget.Expect(c.valueID(writes[0].Key), 2*len(writes[0].Data))
 	c.writes = append(c.writes, writes...)
 	c.commands = append(c.commands, batched{command: c.current, count: len(writes), writeReply: reply})
 	if writes[0].ReturnOld { // The size of the results is unknown.
@@ -305,7 +308,7 @@ func (c *conn) run() {
 	if len(c.writes) > 0 {
 		results, err = c.writeValues()
 	} else {
-		read, err = c.readValues(c.keys, c.noData)
+		read, err = c.readValues()
 	}
 	c.auditReads(results, read.Values)
 	batchFailure := c.failure(err)
@@ -346,32 +349,31 @@ func (c *conn) run() {
 	}
 }
 
-// readValues reads values, and counts their memory until the batch has run.
-func (c *conn) readValues(keys []string, noData bool) (redistable.ReadValuesResult, error) {
-	r := redistable.ReadValuesRequest{Tenant: c.tenant, Scope: c.database, Keys: keys, NoData: noData}
+// readValues executes the reads of the batch, and counts the memory for their replies. The first key stands for all.
+func (c *conn) readValues() (redistable.ReadValuesResult, error) {
+	r := redistable.ReadValuesRequest{Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData}
+	if c.noData {
+		return c.server.Values.ReadValues(c.server.ctx, r)
+	}
 	c.sent.Tenant = c.tenant
-	return c.sent.Load(c.server.ctx, intake.Patience, func() (read redistable.ReadValuesResult, size int, err error) {
-		read, err = c.server.Values.ReadValues(c.server.ctx, r)
+	return c.sent.Load(c.server.ctx, intake.Patience, c.valueID(c.keys[0]), func() (redistable.ReadValuesResult, int, error) {
+		read, err := c.server.Values.ReadValues(c.server.ctx, r)
+		size := 0
 		for _, v := range read.Values {
 			if v != nil {
 				size += 2 * len(v.Data) // The reply is a copy.
-				c.noteSize(len(v.Data))
 			}
 		}
 		return read, size, err
 	})
 }
 
-// noteSize remembers if a value or a command is so large that some hundred of them would matter.
-func (c *conn) noteSize(n int) {
-	if n > 2*intake.Piece {
-		c.server.hasLargeValues.Store(true)
-	}
+func (c *conn) valueID(key string) onced.ID {
+	return onced.ID{Tenant: c.tenant, Scope: c.database, Key: onced.Key(key)}
 }
 
 // awaitCommand is parser.await. Only the first large argument waits, because clients could otherwise wait for each other.
 func (c *conn) awaitCommand(n int) error {
-	c.noteSize(n)
 	held := c.received.Bytes()
 	if held == 0 {
 		c.received.Tenant = c.tenant

@@ -63,17 +63,16 @@ type InFlight struct {
 // Server serves the Redis protocol.
 type Server struct {
 	Config
-	maxBatchReads  int             // the number of values that one request can read, whatever their size
-	ctx            context.Context // ends when Shutdown stops waiting
-	cancel         context.CancelFunc
-	paused         intake.PauseDetector
-	audit          *logs.Audit
-	refusals       refusals
-	markers        redistable.MarkerList
-	scripts        scripts
-	hasLargeValues atomic.Bool  // a client has sent or received one
-	ids            atomic.Int64 // the number of connections so far
-	credentials    atomic.Int64 // counts the calls of CredentialsChanged
+	maxBatchReads int             // the number of values that one request can read, whatever their size
+	ctx           context.Context // ends when Shutdown stops waiting
+	cancel        context.CancelFunc
+	paused        intake.PauseDetector
+	audit         *logs.Audit
+	refusals      refusals
+	markers       redistable.MarkerList
+	scripts       scripts
+	ids           atomic.Int64 // the number of connections so far
+	credentials   atomic.Int64 // counts the calls of CredentialsChanged
 
 	mu       sync.Mutex
 	stopping bool

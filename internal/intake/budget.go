@@ -2,10 +2,12 @@ package intake
 
 import (
 	"context"
+	"hash/maphash"
 	"io"
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -29,6 +31,8 @@ var ErrNoMemory error = &onced.Problem{
 // It is safe for concurrent use. The zero value has no limit.
 type Budget struct {
 	Meter func(change int64) // can be nil
+
+	sizes [1 << 12]atomic.Uint64 // half of a key's hash, and its size; keys displace each other
 
 	mu          sync.Mutex
 	limit, used int64
@@ -145,10 +149,10 @@ func (h *Hold) grant() bool {
 // Await replaces the bytes of h with n. It waits for room, and returns ErrNoMemory if patience or ctx ends first.
 func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error {
 	h.Release()
+	h.wanted, h.granted = n, make(chan struct{})
 	b := h.Budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	h.wanted, h.granted = n, make(chan struct{})
 	if h.grant() {
 		return nil
 	}
@@ -170,20 +174,47 @@ func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error
 // Take is Await without a time limit, for work that must not fail.
 func (h *Hold) Take(n int64) { _ = h.Await(context.Background(), math.MaxInt64, n) }
 
-// Load calls load, and counts the size that it returns. It is for reads whose size is not known in advance. If there is no
-// room, it drops the result, waits for up to patience, and calls load again. So load must be safe to repeat if its size is not 0.
-func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, load func() (T, int, error)) (T, error) {
-	result, size, err := load()
-	if size <= Small || h.TryAdd(int64(size)) {
-		return result, err
+// Load calls load for a key, and counts the size that it returns. If the key is known to be large, it first waits for
+// room, for up to patience. If it turns out not to fit, Load drops the result, waits, and calls load again. So load must
+// be safe to repeat unless its size is small.
+func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, id onced.ID, load func() (T, int, error)) (T, error) {
+	for wanted := h.Budget.Expected(id); ; {
+		if wanted > 0 {
+			if err := h.Await(ctx, patience, wanted); err != nil {
+				return *new(T), err
+			}
+		}
+		result, size, err := load()
+		h.Budget.Expect(id, size)
+		if wanted > 0 {
+			h.Add(int64(size) - h.bytes)
+			return result, err
+		}
+		wanted = int64(size)
+		if size <= Small || h.TryAdd(wanted) {
+			return result, err
+		}
 	}
-	if err := h.Await(ctx, patience, int64(size)); err != nil {
-		return *new(T), err
-	}
-	result, size, err = load()
-	h.Add(int64(size) - h.bytes)
-	return result, err
 }
+
+// Expect remembers the size of a key if it is large, so that a crowd of callers does not read it before they have room.
+func (b *Budget) Expect(id onced.ID, size int) {
+	if size > Small {
+		hash := maphash.Comparable(seed, id)
+		b.sizes[hash%uint64(len(b.sizes))].Store(hash>>32<<32 | uint64(size))
+	}
+}
+
+// Expected returns the size of a key from Expect, or 0.
+func (b *Budget) Expected(id onced.ID) int64 {
+	hash := maphash.Comparable(seed, id)
+	if entry := b.sizes[hash%uint64(len(b.sizes))].Load(); entry>>32 == hash>>32 {
+		return int64(uint32(entry))
+	}
+	return 0
+}
+
+var seed = maphash.MakeSeed()
 
 // A client has stalled if it takes longer than stallTime for a Piece of that many bytes.
 const (
