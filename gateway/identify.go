@@ -125,7 +125,12 @@ func (o *operation) readRequest(w http.ResponseWriter) (r fingerprint.Request, e
 	r = fingerprint.Request{RawQuery: o.req.URL.RawQuery, Header: o.req.Header, Raw: o.body}
 	r.Method, r.Path = o.match.FingerprintTarget(o.req)
 	if codings := o.req.Header["Content-Encoding"]; codings != nil {
-		defer o.awaitWork(decodedSize(len(o.body), strings.Join(codings, ","), o.policy.MaxRequest))()
+		hold := o.newHold(&o.g.work)
+		defer hold.Release()
+		size := decodedSize(len(o.body), strings.Join(codings, ","), o.policy.MaxRequest)
+		if err := hold.Await(o.req.Context(), o.g.RequestTimeout, 2*size); err != nil { // Decoding makes a copy.
+			return r, err
+		}
 	}
 	if r.Body, r.Coding, err = decodeBody(o.req.Header, o.body, o.policy.MaxRequest); err != nil {
 		return r, err

@@ -64,14 +64,17 @@ func (o *operation) replayHold() *intake.Hold {
 	return &o.holds.replay
 }
 
-// awaitWork waits for the memory to decode or compare n bytes, which needs several times as much. The caller must
-// call done. The wait has no deadline, because such work does no I/O.
+// workFactor is how many times its size a body needs while it is decoded or compared.
+const workFactor = 8
+
+// awaitWork waits for the memory to compare n bytes that count in bodies. The caller must call done.
+// The wait has no deadline, because such work does no I/O.
 func (o *operation) awaitWork(n int64) (done func()) {
 	if n <= intake.Small {
 		return func() {}
 	}
 	h := o.newHold(&o.g.work)
-	h.Take(8 * n)
+	h.Take(workFactor * n)
 	return h.Release
 }
 
@@ -109,7 +112,7 @@ func (o *operation) readResult(resp *http.Response, source io.Reader, timeout *t
 	o.awaitResult(size)
 	timeout.resume()
 	body, err = io.ReadAll(io.MultiReader(bytes.NewReader(body), source))
-	o.holds.result.Add(min(int64(len(body))-o.holds.result.Bytes(), 0))
+	o.holds.result.Set(len(body))
 	return body, err
 }
 

@@ -65,18 +65,19 @@ func (o *operation) sendReplay(rec onced.Record, h http.Header, body []byte) {
 	status := rec.Response.Status
 	o.client.yield(&o.holds.replay)
 	if o.editsReplay(h) {
-		hold, stored, storedHeader := o.newHold(&o.g.edited), body, h
+		hold := o.newHold(&o.g.edited)
 		defer hold.Release()
-		var err error
-		body, err = hold.Load(o.req.Context(), o.g.RequestTimeout, o.id, func() ([]byte, int, error) {
-			h = storedHeader.Clone()
-			edited := o.edit(status, h, stored)
-			return edited, len(edited), nil
-		})
-		if err != nil {
+		codings := strings.Join(h["Content-Encoding"], ",") + h.Get(grpcwire.EncodingHeader)
+		size := decodedSize(len(body), codings, contract.MaxEdited)
+		if err := hold.Await(o.req.Context(), o.g.RequestTimeout, 2*size); err != nil { // Editing makes copies.
 			o.refuse(err)
 			return
 		}
+		body = o.policy.Contract.EditReplay(h, coding.Readable(o.req.Header["Accept-Encoding"], status, h, body))
+		if o.client.grpc {
+			body = o.readableMessage(h, body)
+		}
+		hold.Set(len(body))
 		o.client.yield(&hold)
 	}
 	o.observe(Replayed, status)
@@ -90,17 +91,6 @@ func (o *operation) editsReplay(h http.Header) bool {
 	codings := coding.List(strings.Join(h["Content-Encoding"], ","))
 	readable := coding.Accepts(o.req.Header["Accept-Encoding"], codings) && o.acceptsMessage(h)
 	return !readable || o.policy.Contract.ChangesReplay(h)
-}
-
-// edit returns a stored body as the client needs it, and changes h accordingly.
-func (o *operation) edit(status int, h http.Header, stored []byte) []byte {
-	codings := strings.Join(h["Content-Encoding"], ",") + h.Get(grpcwire.EncodingHeader)
-	defer o.awaitWork(decodedSize(len(stored), codings, contract.MaxEdited))()
-	body := o.policy.Contract.EditReplay(h, coding.Readable(o.req.Header["Accept-Encoding"], status, h, stored))
-	if o.client.grpc {
-		body = o.readableMessage(h, body)
-	}
-	return body
 }
 
 // replayBlob replays a response whose body is in the blob store. If the body is not available, it

@@ -164,7 +164,7 @@ func (c *call) reply(status int, outcome string, body []byte) {
 		return
 	}
 	c.received.Release()
-	c.sent.Add(int64(len(body)) - c.sent.Bytes())
+	c.sent.Set(len(body))
 	startJSON(c.w, status, len(body))
 	// An error means that the client is gone.
 	_ = c.sent.Write(c.w, body, http.NewResponseController(c.info.ResponseWriter).SetWriteDeadline)

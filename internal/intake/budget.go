@@ -133,7 +133,7 @@ func (h *Hold) Add(n int64) {
 }
 
 // Release frees the bytes of h, which can be used again.
-func (h *Hold) Release() { h.Add(-h.bytes) }
+func (h *Hold) Release() { h.Set(0) }
 
 // grant gives h what it wants if any room is left, and reports whether it did. If all of it had to fit, smaller callers
 // could overtake it forever. One caller counts for at most half, so that other tenants do not wait for it.
@@ -146,15 +146,22 @@ func (h *Hold) grant() bool {
 	return ok
 }
 
-// Await replaces the bytes of h with n. It waits for room, and returns ErrNoMemory if patience or ctx ends first.
+// Await replaces the bytes of h with n, but does not count a Small number. It waits for room, and returns ErrNoMemory if
+// patience or ctx ends first, or if too many callers wait already.
 func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error {
 	h.Release()
+	if n <= Small {
+		return nil
+	}
 	h.wanted, h.granted = n, make(chan struct{})
 	b := h.Budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if h.grant() {
 		return nil
+	}
+	if patience != forever && int64(len(b.waiting)) > b.limit/waiterBytes {
+		return ErrNoMemory
 	}
 	b.waiting = append(b.waiting, h)
 	b.mu.Unlock()
@@ -171,8 +178,16 @@ func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error
 	return nil
 }
 
-// Take is Await without a time limit, for work that must not fail.
-func (h *Hold) Take(n int64) { _ = h.Await(context.Background(), math.MaxInt64, n) }
+const (
+	waiterBytes = 32 << 10 // about what the connection and the goroutines of a waiting caller take
+	forever     = math.MaxInt64
+)
+
+// Take is Await for work that must not fail. Another limit must bound the number of its callers.
+func (h *Hold) Take(n int64) { _ = h.Await(context.Background(), forever, n) }
+
+// Set replaces the bytes of h with n, even if they do not fit.
+func (h *Hold) Set(n int) { h.Add(int64(n) - h.bytes) }
 
 // Load calls load for a key, and counts the size that it returns. If the key is known to be large, it first waits for
 // room, for up to patience. If it turns out not to fit, Load drops the result, waits, and calls load again. So load must
@@ -187,7 +202,7 @@ func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, id onced
 		result, size, err := load()
 		h.Budget.Expect(id, size)
 		if wanted > 0 {
-			h.Add(int64(size) - h.bytes)
+			h.Set(size)
 			return result, err
 		}
 		wanted = int64(size)

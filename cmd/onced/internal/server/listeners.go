@@ -94,7 +94,7 @@ func (l *listeners) serve() {
 			continue
 		}
 		e.server.ConnState = l.newConns.track
-		e.server.Handler = l.closeConnsOnDrain(e.server.Handler)
+		e.server.Handler = l.closeConnsOnDrain(limitHeads(e.server.Handler, usableMemory()/16))
 		e.tls = e.server.TLSConfig != nil
 		var listener net.Listener = &loggedListener{Listener: e.listener, log: l.log}
 		if e.tls && e == &l.api {

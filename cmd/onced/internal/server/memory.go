@@ -3,14 +3,19 @@ package server
 import (
 	"fmt"
 	"math"
+	"net/http"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
 	"syscall"
+	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/wire"
 )
 
 // LimitMemory makes the garbage collector work harder before the process reaches the memory limit of its container, its
@@ -87,4 +92,30 @@ func dataLimit() uint64 {
 		return math.MaxUint64
 	}
 	return uint64(data.Cur)
+}
+
+// limitHeads refuses requests with a long URL or many headers if those in flight take more than limit bytes. net/http limits only each request.
+func limitHeads(next http.Handler, limit int64) http.Handler {
+	const fieldBytes = 64 // what a header takes besides its text
+	var heads intake.Budget
+	heads.SetLimit(limit, true)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		size := len(r.RequestURI)
+		for name, values := range r.Header {
+			for _, value := range values {
+				size += fieldBytes + len(name) + len(value)
+			}
+		}
+		if size > intake.Small {
+			hold := intake.Hold{Budget: &heads}
+			defer hold.Release()
+			if !hold.TryAdd(int64(size)) {
+				// Otherwise, net/http would keep the request until its body has arrived.
+				_ = http.NewResponseController(w).SetReadDeadline(time.Now())
+				wire.WriteProblem(lastResponse{w}, onced.AsProblem(intake.ErrNoMemory), 0)
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
 }
