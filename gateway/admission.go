@@ -134,7 +134,11 @@ func (o *operation) reserve(left time.Duration) admission.Result {
 // them.
 func (o *operation) replayWithoutSlot() (onced.ReserveResult, error) {
 	defer o.g.gated.reads.Add(-1)
-	if o.g.gated.reads.Add(1) > maxReads && !o.g.gated.hasSeen(o.id.Key) {
+	limit := int64(maxReads)
+	if o.g.gated.hasSeen(o.id.Key) {
+		limit = maxSeenReads
+	}
+	if o.g.gated.reads.Add(1) > limit {
 		return onced.ReserveResult{}, o.g.overloaded(o.policy)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), o.g.RequestTimeout)
@@ -325,6 +329,9 @@ const gateFloor = 64
 
 // maxReads limits how many unseen keys of full routes are read at once, only to find out whether they are replays.
 const maxReads = 32
+
+// maxSeenReads is the same for likely replays. Outside of a node, each read needs a connection.
+const maxSeenReads = 256
 
 var seenSeed = maphash.MakeSeed()
 

@@ -19,7 +19,7 @@ import (
 )
 
 // crowdPause is how long the clients of a slow crowd neither read nor write.
-const crowdPause = 2 * time.Second
+const crowdPause = 1200 * time.Millisecond
 
 // crowd is a number of clients that each send one input at the same time.
 type crowd struct {

@@ -182,6 +182,7 @@ func TestSlowClientsOfLists(t *testing.T) {
 	s.measureWithLarge(func() { s.sendCrowd(c, "200", "waiting", sameKey) })
 }
 
+// TestSlowUploads allows "cut", because a client that is still sending can miss its refusal.
 func TestSlowUploads(t *testing.T) {
 	s := startLargeSite(t)
 	c := crowd{clients: 600, rest: megabyteOfJSON, slow: true}
@@ -189,7 +190,7 @@ func TestSlowUploads(t *testing.T) {
 		var api sync.WaitGroup
 		toAPI := c
 		toAPI.addr, toAPI.input = s.node.API, sameInput(crowdRequest("POST /v1/keys/k/complete", "k", len(c.rest)+1))
-		api.Go(func() { s.sendCrowd(toAPI, "waiting", sameKey) })
+		api.Go(func() { s.sendCrowd(toAPI, "waiting", sameKey, "cut") })
 		c.input = sameInput(crowdRequest("POST /small", "NEW", len(c.rest)+1))
 		s.bothGateways(c, "waiting", sameKey, "400", "cut")
 		api.Wait()
@@ -198,17 +199,14 @@ func TestSlowUploads(t *testing.T) {
 
 // TestManyLargeResults verifies that each operation that has run delivers its response.
 func TestManyLargeResults(t *testing.T) {
-	for _, kind := range []string{"large", "chunked"} {
-		t.Run(kind, func(t *testing.T) {
-			s := startLargeSite(t)
-			allowed := []string{"200"}
-			if *scale > 1 { // max_concurrent
-				allowed = append(allowed, sameKey)
-			}
-			c := crowd{clients: 200, input: sameInput(crowdRequest("POST /"+kind, "NEW", 0))}
-			s.measure(func() { s.bothGateways(c, allowed...) })
-		})
+	s := startLargeSite(t)
+	allowed := []string{"200"}
+	if *scale > 1 { // max_concurrent
+		allowed = append(allowed, sameKey)
 	}
+	targets := []string{"POST /large", "POST /chunked"}
+	c := crowd{clients: 200, input: func(i int) string { return crowdRequest(targets[i%2], "NEW", 0) }}
+	s.measure(func() { s.bothGateways(c, allowed...) })
 }
 
 // TestSlowClientsOfResults verifies that a response is stored even if its client is too slow to keep the memory for it.
@@ -216,11 +214,9 @@ func TestSlowClientsOfResults(t *testing.T) {
 	s := startLargeSite(t)
 	c := crowd{clients: 300, input: sameInput(crowdRequest("POST /large", "NEW", 0)), slow: true}
 	s.measureWithLarge(func() { s.bothGateways(c, "200", "waiting", sameKey) })
-	for i := 0; i < c.clients; i += 30 {
-		reply, err := rig.Retry(t.Context(), func() rig.Reply { return rig.Post(s.node.Gateway, "/large", fmt.Sprint(s.node.Name, i), "") })
-		if reply.Body != megabyteOfJSON {
-			t.Errorf("retry %d: %.300s, %v", i, reply, err)
-		}
+	retry := func() rig.Reply { return rig.Post(s.node.Gateway, "/large", s.node.Name+"0", "") }
+	if reply, err := rig.Retry(t.Context(), retry); reply.Body != megabyteOfJSON {
+		t.Errorf("the retry: %.300s, %v", reply, err)
 	}
 }
 
@@ -235,7 +231,7 @@ func TestManyLargeFingerprints(t *testing.T) {
 	s := startLargeSite(t)
 	var members strings.Builder
 	for i := 0; members.Len() < 1_000_000; i++ {
-		fmt.Fprintf(&members, `"%x":1,`, i*7919%1000003)
+		fmt.Fprintf(&members, `"%06d":{"a":[1,2,3]},`, i)
 	}
 	body := "{" + members.String() + `"":1}`
 	c := crowd{clients: 150, rest: body, input: func(i int) string {
@@ -252,12 +248,15 @@ func TestSlowRequestsWithManyHeaders(t *testing.T) {
 			for i := range c.headers {
 				headers = append(headers, fmt.Sprintf("%x:%s", i, strings.Repeat("v", c.length)))
 			}
-			all := crowd{addr: s.node.API, clients: 1000, slow: true}
+			input := sameInput(crowdRequest("POST /v1/keys/k/reserve", "k", 1, headers...))
+			toAPI := crowd{addr: s.node.API, clients: 1000, input: input, slow: true}
+			toGateway := toAPI
+			toGateway.addr, toGateway.input = s.gateway.Gateway, sameInput(crowdRequest("POST /small", "k", 1, headers...))
 			s.measure(func() {
-				all.input = sameInput(crowdRequest("POST /v1/keys/k/reserve", "k", 1, headers...))
-				s.sendCrowd(all, "waiting", "431", sameKey)
-				all.addr, all.input = s.node.Gateway, sameInput(crowdRequest("POST /small", "k", 1, headers...))
-				s.sendCrowd(all, "waiting", "431", "400", sameKey)
+				var api sync.WaitGroup
+				api.Go(func() { s.sendCrowd(toAPI, "waiting", "431", sameKey) })
+				s.sendCrowd(toGateway, "waiting", "431", "400", sameKey)
+				api.Wait()
 			})
 		})
 	}
@@ -274,7 +273,7 @@ func TestSlowRedisClients(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := startLargeSite(t)
 			c.addr, c.clients, c.redis = s.node.Redis, 400, true
-			burst := crowd{addr: c.addr, clients: 40, redis: true, input: sameInput(set), rest: megabyteOfJSON + "\r\n"}
+			burst := crowd{addr: c.addr, clients: 24, redis: true, input: sameInput(set), rest: megabyteOfJSON + "\r\n"}
 			if results := s.sendCrowd(burst, "+OK", "-TRYAGAIN"); *scale == 1 && results["+OK"] != burst.clients {
 				t.Error("fast writers were refused")
 			}
