@@ -51,5 +51,5 @@
 //   - An operation runs to its end and is recorded even if the client disconnects.
 //   - A truncated response is never stored or forwarded as if it were complete.
 //   - Limits reject a request only before its key is reserved. The outcome of an operation is always
-//     recorded.
+//     recorded. Its response waits for memory, which neither requests nor replays can take (memory.go).
 package gateway

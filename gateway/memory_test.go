@@ -1,0 +1,74 @@
+package gateway
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// TestResponsesWaitForMemory verifies that a running operation outlasts its timeout and its lease, and that a replay is
+// refused with the advice to keep its key.
+func TestResponsesWaitForMemory(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		u := startBlockingUpstream(t, "k")
+		route := Route{Match: "POST /charge", Timeout: "2s"}
+		gw := startGateway(t, u.upstream, Deps{Memory: 512 << 20}, route)
+		results, replays := intake.Hold{Budget: &gw.g.results}, intake.Hold{Budget: &gw.g.replays}
+		results.Set(64 << 20)
+		replays.Set(64 << 20)
+		gw.send(charge("small", "x")).expect(t, 201, "")
+		gw.send(charge("small", "x")).expect(t, 201, "").replayed(t, "true")
+
+		body := strings.Repeat("y", 500_000)
+		running := gw.dial(charge("k", "x"))
+		<-u.started
+		u.responses["k"] <- fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+		time.Sleep(5 * time.Second)
+		if rec := gw.record("k"); rec.State != onced.StateInProgress {
+			t.Fatalf("without memory, the state is %v", rec.State)
+		}
+		results.Release()
+		if r := gw.read(running).expect(t, 200, ""); r.body != body {
+			t.Fatalf("got %d bytes", len(r.body))
+		}
+
+		if r := gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable); !strings.Contains(r.body, `"retry":"same_key"`) {
+			t.Errorf("got %v", r)
+		}
+		replays.Release()
+		gw.send(charge("k", "x")).expect(t, 200, "").replayed(t, "true")
+		drain(t, gw.g)
+		if n := gw.g.results.Used() + gw.g.replays.Used(); n != 0 {
+			t.Errorf("%d bytes still count", n)
+		}
+	})
+}
+
+func TestDefaultOfMaxBodyMemory(t *testing.T) {
+	for _, c := range []struct {
+		deps    Deps
+		config  Config
+		request string
+		want    int64 // MiB
+	}{
+		{want: 256},
+		{deps: Deps{Memory: 8 << 30}, want: 256},
+		{deps: Deps{Memory: 512 << 20}, want: 128},
+		{deps: Deps{Memory: 512 << 20, InNode: true}, want: 64},
+		{deps: Deps{Memory: 512 << 20}, request: "100MiB", want: 200},
+		{deps: Deps{Memory: 512 << 20}, config: Config{MaxBodyMemory: "300MiB"}, want: 300},
+	} {
+		c.config.Tenant = "header:X-Account"
+		c.config.Routes = []Route{{Match: "POST /charge", MaxRequest: routes.Size(c.request)}}
+		gw := startGatewayWith(t, startBlockingUpstream(t).upstream, c.config, c.deps)
+		if h := (intake.Hold{Budget: &gw.g.bodies}); !h.Fits(c.want<<20) || h.Fits(c.want<<20+1) {
+			t.Errorf("the limit is not %d MiB with %d bytes of memory", c.want, c.deps.Memory)
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package intake
+
+import (
+	"errors"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+const megabyte = 1 << 20
+
+func newBudget(shared bool) *Budget {
+	b := new(Budget)
+	b.SetLimit(32*megabyte, shared)
+	return b
+}
+
+// holding returns a Hold that has n bytes.
+func holding(b *Budget, tenant string, n int) *Hold {
+	h := &Hold{Budget: b, Tenant: tenant}
+	h.Set(n)
+	return h
+}
+
+// awaiting starts to wait for n bytes. The channel receives the result.
+func awaiting(t *testing.T, h *Hold, n int64) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- h.Await(t.Context(), time.Minute, n) }()
+	synctest.Wait()
+	return result
+}
+
+func TestWhatFitsInABudget(t *testing.T) {
+	for name, c := range map[string]struct {
+		shared      bool
+		own, others int // of the same tenant, and of another
+		n           int64
+		want        bool
+	}{
+		"within the share":        {own: 15 * megabyte, n: megabyte, want: true},
+		"past the share":          {own: 16 * megabyte, n: megabyte},
+		"past a shared share":     {shared: true, own: 16 * megabyte, n: megabyte, want: true},
+		"alone past the share":    {n: 20 * megabyte, want: true},
+		"beside another tenant":   {others: 16 * megabyte, n: megabyte, want: true},
+		"past the limit":          {others: 32 * megabyte, n: megabyte},
+		"ordinary past the limit": {own: 16 * megabyte, others: 16 * megabyte, n: 50_000, want: true},
+		"ordinary past its room":  {others: 40 * megabyte, n: 50_000},
+		"small past everything":   {own: 99 * megabyte, n: Small, want: true},
+	} {
+		b := newBudget(c.shared)
+		holding(b, "a", c.own)
+		holding(b, "b", c.others)
+		if got := holding(b, "a", 0).TryAdd(c.n); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestCallersGetMemoryInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBudget(false)
+		first, huge, last := holding(b, "a", 16*megabyte), holding(b, "a", 0), holding(b, "a", 0)
+		hugeResult, lastResult := awaiting(t, huge, 100*megabyte), awaiting(t, last, megabyte)
+		first.Add(-megabyte)
+		synctest.Wait()
+		if len(hugeResult) != 1 || len(lastResult) != 0 {
+			t.Fatal("the first caller must get the room, however much it wants")
+		}
+		other := holding(b, "b", 0)
+		if err := <-awaiting(t, other, megabyte); err != nil {
+			t.Errorf("another tenant: %v", err)
+		}
+		huge.Release()
+		if err := <-lastResult; err != nil {
+			t.Error(err)
+		}
+		for _, h := range []*Hold{first, last, other} {
+			h.Release()
+		}
+		if b.Used() != 0 || len(b.byTenant) != 0 {
+			t.Errorf("%d bytes remain: %v", b.Used(), b.byTenant)
+		}
+	})
+}
+
+func TestOnlyTakeWaitsWithoutLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBudget(true)
+		full := holding(b, "", 32*megabyte)
+		var refused int
+		for range 1100 {
+			refused += len(awaiting(t, holding(b, "", 0), megabyte))
+		}
+		if refused != 75 {
+			t.Errorf("%d callers were refused at once", refused)
+		}
+		running := holding(b, "", 0)
+		go running.Take(megabyte)
+		err := holding(b, "", 0).Await(t.Context(), time.Second, megabyte)
+		if onced.AsProblem(err).Advice() != onced.RetrySameKey {
+			t.Errorf("got %v", err)
+		}
+		time.Sleep(time.Hour)
+		full.Release()
+		if b.Used() != megabyte {
+			t.Errorf("%d bytes count, want only those of Take", b.Used())
+		}
+	})
+}
+
+func TestLoadReadsAKnownKeyOnlyWithRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBudget(true)
+		full := holding(b, "", 32*megabyte)
+		loads := make(chan bool, 9)
+		load := func(key onced.Key, size int) {
+			got, err := holding(b, "", 0).Load(t.Context(), time.Minute, onced.ID{Key: key}, func() (int, int, error) {
+				loads <- true
+				return size, size, nil
+			})
+			if got != size || err != nil {
+				t.Errorf("got %d, %v", got, err)
+			}
+		}
+		load("small", 100)
+		for range 2 {
+			go load("large", megabyte)
+			synctest.Wait()
+		}
+		if len(loads) != 2 {
+			t.Errorf("%d loads without room, want one for each key", len(loads))
+		}
+		full.Release()
+		synctest.Wait()
+		if len(loads) != 4 || b.Used() != 2*megabyte {
+			t.Errorf("%d loads, and %d bytes count", len(loads), b.Used())
+		}
+	})
+}
+
+func TestStalledClientLosesOnlyMemoryThatIsNeeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBudget(false)
+		stalled := holding(b, "a", 16*megabyte)
+		conn, _ := net.Pipe()
+		written := make(chan error, 1)
+		go func() { written <- stalled.Write(conn, make([]byte, megabyte), conn.SetWriteDeadline) }()
+		time.Sleep(time.Minute)
+		if len(written) != 0 {
+			t.Fatal("the client was cut off although nobody waits")
+		}
+		waiter := awaiting(t, holding(b, "a", 0), megabyte)
+		if err := <-written; !errors.Is(err, ErrNoMemory) {
+			t.Errorf("got %v", err)
+		}
+		stalled.Release()
+		if err := <-waiter; err != nil {
+			t.Error(err)
+		}
+	})
+}
