@@ -116,9 +116,17 @@ func (o *operation) readResult(resp *http.Response, source io.Reader, timeout *t
 	return body, err
 }
 
+// load is intake.Hold.Load for the operation's key, whose read can wait for the running operation.
+func (o *operation) load[T any](read func() (T, int, error)) (T, error) {
+	wait, leave := o.g.replays.Join(o.req.Context(), o.id, o.wait)
+	defer leave()
+	o.wait = wait
+	return o.replayHold().Load(o.req.Context(), o.g.RequestTimeout, o.id, read)
+}
+
 // loadRecord calls read, and counts the response of its record. It calls read again if it had to wait for memory.
 func (o *operation) loadRecord(read func() (onced.Record, error)) (onced.Record, error) {
-	return o.replayHold().Load(o.req.Context(), o.g.RequestTimeout, o.id, func() (onced.Record, int, error) {
+	return o.load(func() (onced.Record, int, error) {
 		rec, err := read()
 		return rec, intake.ResponseSize(rec.Response), err
 	})

@@ -106,7 +106,7 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	case o.isKeyless() && o.joinEqual():
 		return
 	}
-	granted, err := o.replayHold().Load(r.Context(), g.RequestTimeout, o.id, func() (onced.ReserveResult, int, error) {
+	granted, err := o.load(func() (onced.ReserveResult, int, error) {
 		granted, err := o.admitAcrossIssuers()
 		return granted, intake.ResponseSize(granted.Record.Response), err // Only a replay has a response.
 	})

@@ -30,7 +30,9 @@ func (c *call) reserve() error {
 	// A reserve ends when its client disconnects, because nobody would run the operation.
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
-	result, err := c.sent.Load(ctx, intake.Patience, c.id, func() (onced.ReserveResult, int, error) {
+	result, err := c.load(ctx, r.Wait, func(left time.Duration) (onced.ReserveResult, int, error) {
+		r := r
+		r.Wait = left
 		result, err := c.reserveKey(intake.Individual(ctx), r)
 		return result, replySize(result.Record.Response), err
 	})
@@ -46,6 +48,13 @@ func (c *call) reserve() error {
 	status, outcome := reserveStatus(result)
 	c.reply(status, outcome, wire.EncodeReserveResult(result))
 	return nil
+}
+
+// load is intake.Hold.Load for the key of the call. read gets the rest of the wait.
+func (c *call) load[T any](ctx context.Context, wait time.Duration, read func(time.Duration) (T, int, error)) (T, error) {
+	left, leave := c.Memory.Replies.Join(ctx, c.id, wait)
+	defer leave()
+	return c.sent.Load(ctx, intake.Patience, c.id, func() (T, int, error) { return read(left) })
 }
 
 // replySize returns about how much memory a stored response needs, together with its encoding.
@@ -179,8 +188,8 @@ func (c *call) get() error {
 	}
 	ctx, cancel := c.context(wait, false)
 	defer cancel()
-	record, err := c.sent.Load(ctx, intake.Patience, c.id, func() (onced.Record, int, error) {
-		record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: wait, Stale: stale})
+	record, err := c.load(ctx, wait, func(left time.Duration) (onced.Record, int, error) {
+		record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: left, Stale: stale})
 		return record, replySize(record.Response), err
 	})
 	if err == nil && wait > 0 {

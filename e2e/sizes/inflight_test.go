@@ -135,6 +135,27 @@ func TestSlowClientsOfReplays(t *testing.T) {
 	}
 }
 
+// TestSlowDuplicates has duplicates that all learn the size of the response at the same moment.
+func TestSlowDuplicates(t *testing.T) {
+	started := make(chan struct{})
+	service := func(w http.ResponseWriter, r *http.Request) {
+		close(started)
+		time.Sleep(crowdPause / 2)
+		serveLarge(w, r)
+	}
+	s := startSite(t, service, nil, harness.Settings{"match": "POST /large", "wait": "10s"})
+	first := make(chan rig.Reply)
+	go func() { first <- rig.Post(s.node.Gateway, "/large", "k", "") }()
+	<-started
+	c := crowd{clients: 500, input: sameInput(crowdRequest("POST /large", "k", 0)), slow: true}
+	s.measure(func() {
+		s.bothGateways(c, "200", "waiting", sameKey)
+		if reply := <-first; reply.Body != megabyteOfJSON {
+			t.Errorf("the first request: %.300s", reply)
+		}
+	})
+}
+
 func TestSlowClientsOfTheAPI(t *testing.T) {
 	const reserve = `{"fingerprint":"f"}`
 	batch := `{"operations":[` + strings.Repeat(`{"op":"reserve","key":"k","fingerprint":"f"},`, 3)

@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"io"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,7 +39,8 @@ type Budget struct {
 	limit, used int64
 	shared      bool
 	byTenant    map[string]int64
-	waiting     []*Hold // in the order of their arrival
+	duplicates  map[onced.ID]int // see Join
+	waiting     []*Hold          // in the order of their arrival
 }
 
 // SetLimit sets the limit in bytes. shared lets one tenant use all of it.
@@ -210,6 +212,37 @@ func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, id onced
 			return result, err
 		}
 	}
+}
+
+// Join admits a call that can wait for the operation of a key, and returns the rest of its wait. The caller must call leave
+// when it has its result. All such calls read the response when the operation ends, before its size is known. So only a
+// few wait in the table, and the others wait here.
+func (b *Budget) Join(ctx context.Context, id onced.ID, wait time.Duration) (left time.Duration, leave func()) {
+	const maxDuplicates = 32
+	for wait > 0 && ctx.Err() == nil {
+		if b.countDuplicates(id, 1) <= maxDuplicates {
+			return wait, func() { b.countDuplicates(id, -1) }
+		}
+		b.countDuplicates(id, -1)
+		pause := min(wait, time.Duration(10+rand.N(40))*time.Millisecond)
+		time.Sleep(pause)
+		wait -= pause
+	}
+	return 0, func() {}
+}
+
+func (b *Budget) countDuplicates(id onced.ID, change int) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.duplicates == nil {
+		b.duplicates = map[onced.ID]int{}
+	}
+	n := b.duplicates[id] + change
+	b.duplicates[id] = n
+	if n == 0 {
+		delete(b.duplicates, id)
+	}
+	return n
 }
 
 // Expect remembers the size of a key if it is large, so that a crowd of callers does not read it before they have room.

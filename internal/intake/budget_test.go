@@ -162,3 +162,23 @@ func TestStalledClientLosesOnlyMemoryThatIsNeeded(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyFewDuplicatesWaitInTheTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := new(Budget)
+		var leave func()
+		for range 32 {
+			_, leave = b.Join(t.Context(), onced.ID{Key: "k"}, time.Minute)
+		}
+		if left, _ := b.Join(t.Context(), onced.ID{Key: "other"}, time.Second); left != time.Second {
+			t.Errorf("another key has %s left", left)
+		}
+		if left, _ := b.Join(t.Context(), onced.ID{Key: "k"}, time.Second); left != 0 {
+			t.Errorf("the excess has %s left", left)
+		}
+		time.AfterFunc(time.Second, leave)
+		if left, _ := b.Join(t.Context(), onced.ID{Key: "k"}, time.Minute); left.Round(time.Second) != 59*time.Second {
+			t.Errorf("the next one has %s left", left)
+		}
+	})
+}
