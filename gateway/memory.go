@@ -90,8 +90,9 @@ func decodedSize(n int, codings string, limit int64) int64 {
 	return limit
 }
 
-// awaitResult waits for the memory for n bytes of the service's response. It cannot fail, because the response would be lost.
-// Meanwhile, the service's connection is not read, and the lease is renewed. The route's timeout must be paused.
+// awaitResult waits for the memory for n bytes of the service's response. It cannot fail, because the response would
+// be lost. Meanwhile, the service's connection is not read, and the lease is renewed. The route's timeout must be
+// paused.
 func (o *operation) awaitResult(n int64) {
 	o.holds.result = o.newHold(&o.g.results)
 	o.holds.result.Take(n)

@@ -12,8 +12,8 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestResponsesWaitForMemory verifies that a running operation outlasts its timeout and its lease, and that a replay is
-// refused with the advice to keep its key.
+// TestResponsesWaitForMemory verifies that a running operation outlasts its timeout and its lease, and that a replay
+// is refused with the advice to keep its key.
 func TestResponsesWaitForMemory(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
 		u := startBlockingUpstream(t, "k")
@@ -38,7 +38,8 @@ func TestResponsesWaitForMemory(t *testing.T) {
 			t.Fatalf("got %d bytes", len(r.body))
 		}
 
-		if r := gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable); !strings.Contains(r.body, `"retry":"same_key"`) {
+		r := gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable)
+		if !strings.Contains(r.body, `"retry":"same_key"`) {
 			t.Errorf("got %v", r)
 		}
 		replays.Release()

@@ -568,7 +568,8 @@ type copiedBody struct {
 }
 
 func (g *Gateway) copyBody(body io.ReadCloser, length, limit int64, ended func([]byte, error)) *copiedBody {
-	return &copiedBody{ReadCloser: body, memory: intake.Hold{Budget: &g.bodies}, length: length, limit: limit, ended: ended}
+	memory := intake.Hold{Budget: &g.bodies}
+	return &copiedBody{ReadCloser: body, memory: memory, length: length, limit: limit, ended: ended}
 }
 
 // Read implements io.Reader.

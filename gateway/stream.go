@@ -110,7 +110,8 @@ func (c *eventCopy) send(piece []byte) {
 	c.o.client.flush()
 }
 
-// count finds the memory for n more bytes. Streams last long, so they use that of other responses only as a last resort.
+// count finds the memory for n more bytes. Streams last long, so they use that of other responses only as a last
+// resort.
 func (c *eventCopy) count(n int64) {
 	switch {
 	case c.o.holds.result.Bytes() > 0:

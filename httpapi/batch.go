@@ -198,7 +198,8 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 	return status, outcome, body, err
 }
 
-// reserve is reserveKey with the memory for a replay. It does not wait for that, because the other operations would too.
+// reserve is reserveKey with the memory for a replay. It does not wait for that, because the other operations would
+// too.
 func (b *batch) reserve(r onced.ReserveRequest) (onced.ReserveResult, error) {
 	expected := b.Memory.Replies.Expected(r.ID)
 	if expected > 0 && !b.sent.TryAdd(expected) {

@@ -85,7 +85,8 @@ func decodeInTurn[Arg, Request any](c *call, decode func([]byte, Arg) (Request, 
 	return decode(data, arg)
 }
 
-// readAll reads a body of up to limit bytes. Before it reads more than a small part, it waits for the memory for all of it.
+// readAll reads a body of up to limit bytes. Before it reads more than a small part, it waits for the memory for all
+// of it.
 func (c *call) readAll(body io.Reader, limit int64) ([]byte, error) {
 	length := c.r.ContentLength
 	if length >= 0 && length <= intake.Small {

@@ -51,7 +51,9 @@ func (c *call) reserve() error {
 }
 
 // load is intake.Hold.Load for the key of the call. read gets the rest of the wait.
-func (c *call) load[T any](ctx context.Context, wait time.Duration, read func(time.Duration) (T, int, error)) (T, error) {
+func (c *call) load[T any](
+	ctx context.Context, wait time.Duration, read func(time.Duration) (T, int, error),
+) (T, error) {
 	left, leave := c.Memory.Replies.Join(ctx, c.id, wait)
 	defer leave()
 	return c.sent.Load(ctx, intake.Patience, c.id, func() (T, int, error) { return read(left) })

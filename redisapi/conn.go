@@ -261,7 +261,8 @@ func (c *conn) write(reply writeReply, writes ...redistable.ValueWrite) error {
 	if len(c.keys) > 0 || len(c.writes)+len(writes) > redistable.MaxValueWrites {
 		c.run()
 	}
-	if writes[0].ReturnOld { // A write cannot be repeated, so it waits for the memory that its reply is expected to need.
+	if writes[0].ReturnOld {
+		// A write cannot be repeated, so it waits for the memory that its reply is expected to need.
 		if size := c.sent.Budget.Expected(c.valueID(writes[0].Key)); size > 0 {
 			c.run()
 			c.sent.Tenant = c.tenant
@@ -356,7 +357,8 @@ func (c *conn) readValues() (redistable.ReadValuesResult, error) {
 		return c.server.Values.ReadValues(c.server.ctx, r)
 	}
 	c.sent.Tenant = c.tenant
-	return c.sent.Load(c.server.ctx, intake.Patience, c.valueID(c.keys[0]), func() (redistable.ReadValuesResult, int, error) {
+	first := c.valueID(c.keys[0])
+	return c.sent.Load(c.server.ctx, intake.Patience, first, func() (redistable.ReadValuesResult, int, error) {
 		read, err := c.server.Values.ReadValues(c.server.ctx, r)
 		size := 0
 		for _, v := range read.Values {
@@ -372,7 +374,8 @@ func (c *conn) valueID(key string) onced.ID {
 	return onced.ID{Tenant: c.tenant, Scope: c.database, Key: onced.Key(key)}
 }
 
-// awaitCommand is parser.await. Only the first large argument waits, because clients could otherwise wait for each other.
+// awaitCommand is parser.await. Only the first large argument waits, because clients could otherwise wait for each
+// other.
 func (c *conn) awaitCommand(n int) error {
 	held := c.received.Bytes()
 	if held == 0 {

@@ -37,7 +37,8 @@ type parser struct {
 	r         *bufio.Reader
 	anonymous bool // the client has to authenticate first
 	maxBytes  int  // the largest command
-	// await gets the memory for a large command, when its size is known to be at least n. It returns errBusy if there is none.
+	// await gets the memory for a large command, when its size is known to be at least n. It returns errBusy if there
+	// is none.
 	await func(n int) error
 
 	// unfinished identifies the command that has arrived in part. It is 0 between two commands.

@@ -13,7 +13,8 @@ import (
 )
 
 func newTestParser(r io.Reader) *parser {
-	return &parser{r: bufio.NewReaderSize(r, inputBufferBytes), maxBytes: defaultMaxValueBytes, await: func(int) error { return nil }}
+	await := func(int) error { return nil }
+	return &parser{r: bufio.NewReaderSize(r, inputBufferBytes), maxBytes: defaultMaxValueBytes, await: await}
 }
 
 func TestProtocolErrors(t *testing.T) {

@@ -31,7 +31,8 @@ type crowd struct {
 	redis   bool
 }
 
-// dialDistant connects with the packets and the window of a slow network. On loopback, the kernel would take a whole response.
+// dialDistant connects with the packets and the window of a slow network. On loopback, the kernel would take a whole
+// response.
 func dialDistant(addr string) (net.Conn, error) {
 	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) {
@@ -42,7 +43,8 @@ func dialDistant(addr string) (net.Conn, error) {
 	return dialer.Dial("tcp", addr)
 }
 
-// sendCrowd returns how many clients have got each result. It fails the test if a result is not among the allowed ones.
+// sendCrowd returns how many clients have got each result. It fails the test if a result is not among the allowed
+// ones.
 func (s *site) sendCrowd(c crowd, allowed ...string) map[string]int {
 	s.t.Helper()
 	var mu sync.Mutex
@@ -119,10 +121,12 @@ func (c crowd) receive(r *bufio.Reader) (string, error) {
 	return result, err
 }
 
-// crowdRequest returns the head of an HTTP request. The account and the tenant are those of rig.Post and rig.Cluster.Only.
+// crowdRequest returns the head of an HTTP request. The account and the tenant are those of rig.Post and
+// rig.Cluster.Only.
 func crowdRequest(target, key string, length int, headers ...string) string {
 	lines := append([]string{
-		target + " HTTP/1.1", "Host: localhost", "Content-Type: application/json", fmt.Sprint("Content-Length: ", length),
+		target + " HTTP/1.1", "Host: localhost", "Content-Type: application/json",
+		fmt.Sprint("Content-Length: ", length),
 		"X-Account: acme", "Onced-Tenant: acme", "Idempotency-Key: " + key,
 	}, headers...)
 	return strings.Join(lines, "\r\n") + "\r\n\r\n"

@@ -63,7 +63,8 @@ func serveLarge(w http.ResponseWriter, r *http.Request) {
 
 func startLargeSite(t *testing.T) *site {
 	return startSite(t, serveLarge, harness.Settings{"blobs": harness.Settings{"dir": t.TempDir()}},
-		harness.Settings{"match": "POST /edited-blob", "contract": "realtime"}, harness.Settings{"match": "POST /{kind}"})
+		harness.Settings{"match": "POST /edited-blob", "contract": "realtime"},
+		harness.Settings{"match": "POST /{kind}"})
 }
 
 // bothGateways sends a crowd to both gateways at the same time.
@@ -109,7 +110,8 @@ func (s *site) storeLargeRecord() {
 	granted, err := keeper.Reserve(s.t.Context(), onced.ReserveRequest{Key: "k", Fingerprint: "f"})
 	s.cluster.Must(err)
 	response := &onced.Response{Status: http.StatusOK, Body: []byte(megabyteOfJSON)}
-	_, err = keeper.Complete(s.t.Context(), onced.CompleteRequest{Key: "k", Token: granted.Record.Token, Response: response})
+	r := onced.CompleteRequest{Key: "k", Token: granted.Record.Token, Response: response}
+	_, err = keeper.Complete(s.t.Context(), r)
 	s.cluster.Must(err)
 }
 
@@ -182,7 +184,8 @@ func TestBurstOfReplays(t *testing.T) {
 	}
 	s.measure(func() {
 		s.bothGateways(crowd{clients: 100, input: sameInput(crowdRequest("POST /large", "burst", 0))}, allowed...)
-		s.sendCrowd(crowd{addr: s.node.API, clients: 100, input: sameInput(crowdRequest("GET /v1/keys/k", "k", 0))}, allowed...)
+		get := sameInput(crowdRequest("GET /v1/keys/k", "k", 0))
+		s.sendCrowd(crowd{addr: s.node.API, clients: 100, input: get}, allowed...)
 	})
 }
 
@@ -192,14 +195,16 @@ func TestSlowClientsOfLists(t *testing.T) {
 	var writers sync.WaitGroup
 	for i := range onced.MaxListLimit {
 		writers.Go(func() {
-			r := onced.ReserveRequest{Key: onced.Key(fmt.Sprintf("%0200d", i)), Fingerprint: "f", Request: strings.Repeat("r", 1000)}
+			key := onced.Key(fmt.Sprintf("%0200d", i))
+			r := onced.ReserveRequest{Key: key, Fingerprint: "f", Request: strings.Repeat("r", 1000)}
 			if _, err := keeper.Reserve(t.Context(), r); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	writers.Wait()
-	c := crowd{addr: s.node.API, clients: 600, input: sameInput(crowdRequest("GET /v1/keys?limit=1000", "k", 0)), slow: true}
+	list := sameInput(crowdRequest("GET /v1/keys?limit=1000", "k", 0))
+	c := crowd{addr: s.node.API, clients: 600, input: list, slow: true}
 	s.measureWithLarge(func() { s.sendCrowd(c, "200", "waiting", sameKey) })
 }
 
@@ -230,7 +235,8 @@ func TestManyLargeResults(t *testing.T) {
 	s.measure(func() { s.bothGateways(c, allowed...) })
 }
 
-// TestSlowClientsOfResults verifies that a response is stored even if its client is too slow to keep the memory for it.
+// TestSlowClientsOfResults verifies that a response is stored even if its client is too slow to keep the memory for
+// it.
 func TestSlowClientsOfResults(t *testing.T) {
 	s := startLargeSite(t)
 	c := crowd{clients: 300, input: sameInput(crowdRequest("POST /large", "NEW", 0)), slow: true}
@@ -244,7 +250,8 @@ func TestSlowClientsOfResults(t *testing.T) {
 func TestCompressedRequests(t *testing.T) {
 	s := startSite(t, serveLarge, nil, harness.Settings{"match": "POST /small", "max_request": "32MiB"})
 	body := gzipOf(`"` + strings.Repeat("a", 30<<20) + `"`)
-	c := crowd{clients: 40, input: sameInput(crowdRequest("POST /small", "NEW", len(body), "Content-Encoding: gzip")), rest: body}
+	head := crowdRequest("POST /small", "NEW", len(body), "Content-Encoding: gzip")
+	c := crowd{clients: 40, input: sameInput(head), rest: body}
 	s.measure(func() { s.bothGateways(c, "200", sameKey) })
 }
 
@@ -256,7 +263,8 @@ func TestManyLargeFingerprints(t *testing.T) {
 	}
 	body := "{" + members.String() + `"":1}`
 	c := crowd{clients: 150, rest: body, input: func(i int) string {
-		return strings.Replace(crowdRequest("POST /small", "NEW", len(body)), "X-Account: acme", fmt.Sprint("X-Account: a", i), 1)
+		head := crowdRequest("POST /small", "NEW", len(body))
+		return strings.Replace(head, "X-Account: acme", fmt.Sprint("X-Account: a", i), 1)
 	}}
 	s.measure(func() { s.bothGateways(c, "200", sameKey, "cut") })
 }
@@ -272,11 +280,12 @@ func TestSlowRequestsWithManyHeaders(t *testing.T) {
 			input := sameInput(crowdRequest("POST /v1/keys/k/reserve", "k", 1, headers...))
 			toAPI := crowd{addr: s.node.API, clients: 1000, input: input, slow: true}
 			toGateway := toAPI
-			toGateway.addr, toGateway.input = s.gateway.Gateway, sameInput(crowdRequest("POST /small", "k", 1, headers...))
+			toGateway.addr = s.gateway.Gateway
+			toGateway.input = sameInput(crowdRequest("POST /small", "k", 1, headers...))
 			s.measure(func() {
 				var api sync.WaitGroup
-				api.Go(func() { s.sendCrowd(toAPI, "waiting", "431", sameKey) })
-				s.sendCrowd(toGateway, "waiting", "431", "400", sameKey)
+				api.Go(func() { s.sendCrowd(toAPI, "waiting", "431", sameKey, "cut") })
+				s.sendCrowd(toGateway, "waiting", "431", "400", sameKey, "cut")
 				api.Wait()
 			})
 		})

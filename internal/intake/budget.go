@@ -137,8 +137,8 @@ func (h *Hold) Add(n int64) {
 // Release frees the bytes of h, which can be used again.
 func (h *Hold) Release() { h.Set(0) }
 
-// grant gives h what it wants if any room is left, and reports whether it did. If all of it had to fit, smaller callers
-// could overtake it forever. One caller counts for at most half, so that other tenants do not wait for it.
+// grant gives h what it wants if any room is left, and reports whether it did. If all of it had to fit, smaller
+// callers could overtake it forever. One caller counts for at most half, so that other tenants do not wait for it.
 func (h *Hold) grant() bool {
 	ok := h.fits(1, h.wanted)
 	if ok {
@@ -148,8 +148,8 @@ func (h *Hold) grant() bool {
 	return ok
 }
 
-// Await replaces the bytes of h with n, but does not count a Small number. It waits for room, and returns ErrNoMemory if
-// patience or ctx ends first, or if too many callers wait already.
+// Await replaces the bytes of h with n, but does not count a Small number. It waits for room, and returns ErrNoMemory
+// if patience or ctx ends first, or if too many callers wait already.
 func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error {
 	h.Release()
 	if n <= Small {
@@ -192,9 +192,11 @@ func (h *Hold) Take(n int64) { _ = h.Await(context.Background(), forever, n) }
 func (h *Hold) Set(n int) { h.Add(int64(n) - h.bytes) }
 
 // Load calls load for a key, and counts the size that it returns. If the key is known to be large, it first waits for
-// room, for up to patience. If it turns out not to fit, Load drops the result, waits, and calls load again. So load must
-// be safe to repeat unless its size is small.
-func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, id onced.ID, load func() (T, int, error)) (T, error) {
+// room, for up to patience. If it turns out not to fit, Load drops the result, waits, and calls load again. So load
+// must be safe to repeat unless its size is small.
+func (h *Hold) Load[T any](
+	ctx context.Context, patience time.Duration, id onced.ID, load func() (T, int, error),
+) (T, error) {
 	for wanted := h.Budget.Expected(id); ; {
 		if wanted > 0 {
 			if err := h.Await(ctx, patience, wanted); err != nil {
@@ -214,9 +216,9 @@ func (h *Hold) Load[T any](ctx context.Context, patience time.Duration, id onced
 	}
 }
 
-// Join admits a call that can wait for the operation of a key, and returns the rest of its wait. The caller must call leave
-// when it has its result. All such calls read the response when the operation ends, before its size is known. So only a
-// few wait in the table, and the others wait here.
+// Join admits a call that can wait for the operation of a key, and returns the rest of its wait. The caller must call
+// leave when it has its result. All such calls read the response when the operation ends, before its size is known.
+// So only a few wait in the table, and the others wait here.
 func (b *Budget) Join(ctx context.Context, id onced.ID, wait time.Duration) (left time.Duration, leave func()) {
 	const maxDuplicates = 32
 	for wait > 0 && ctx.Err() == nil {
@@ -245,7 +247,8 @@ func (b *Budget) countDuplicates(id onced.ID, change int) int {
 	return n
 }
 
-// Expect remembers the size of a key if it is large, so that a crowd of callers does not read it before they have room.
+// Expect remembers the size of a key if it is large, so that a crowd of callers does not read it before they have
+// room.
 func (b *Budget) Expect(id onced.ID, size int) {
 	if size > Small {
 		hash := maphash.Comparable(seed, id)
@@ -270,8 +273,8 @@ const (
 	stallTime = time.Second
 )
 
-// Watch calls move, which reads a Piece from a client or writes one to it. If the client stalls while other callers wait
-// for its memory, Watch ends move with setDeadline, and returns ErrNoMemory. h can be nil.
+// Watch calls move, which reads a Piece from a client or writes one to it. If the client stalls while other callers
+// wait for its memory, Watch ends move with setDeadline, and returns ErrNoMemory. h can be nil.
 func (h *Hold) Watch(move func() error, setDeadline func(time.Time) error) error {
 	if h == nil || h.bytes == 0 {
 		return move()
@@ -296,7 +299,8 @@ func (h *Hold) Write(w io.Writer, data []byte, setDeadline func(time.Time) error
 	return nil
 }
 
-// cutWhenNeeded ends a stalled transfer as soon as another caller needs its memory. It returns false if it moves first.
+// cutWhenNeeded ends a stalled transfer as soon as another caller needs its memory. It returns false if it moves
+// first.
 func (h *Hold) cutWhenNeeded(moved <-chan struct{}, setDeadline func(time.Time) error) bool {
 	for !h.isNeeded() {
 		select {
@@ -312,7 +316,9 @@ func (h *Hold) isNeeded() bool {
 	b := h.Budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.ContainsFunc(b.waiting, func(other *Hold) bool { return other.Tenant == h.Tenant || b.used >= b.limit })
+	return slices.ContainsFunc(b.waiting, func(other *Hold) bool {
+		return other.Tenant == h.Tenant || b.used >= b.limit
+	})
 }
 
 // ResponseSize returns about how much memory a stored response takes. r can be nil.

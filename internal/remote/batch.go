@@ -27,8 +27,9 @@ const (
 	// MaxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
 	MaxGatherTime = 5 * time.Millisecond
 
-	// A lane is crowded with this many requests in flight. Each one needs a connection, which is lost if it times out. Handshakes
-	// would make a slow node even slower, so a crowded lane combines all calls that it can, and lets them gather longer.
+	// A lane is crowded with this many requests in flight. Each one needs a connection, which is lost if it times
+	// out. Handshakes would make a slow node even slower, so a crowded lane combines all calls that it can, and lets
+	// them gather longer.
 	crowdedRequests = 16
 
 	// A batch with this many calls or bytes leaves immediately. Proxies often refuse bodies above 1 MiB.

@@ -85,8 +85,8 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		}
 		mayHaveApplied := !f.unsent && !f.final
 		k.uncertain = k.uncertain || f.earlier || mayHaveApplied
-		// Later tries are sent alone, so that a batch that always fails cannot make the call fail. After a timeout, that
-		// applies only while the lane is not crowded.
+		// Later tries are sent alone, so that a batch that always fails cannot make the call fail. After a timeout,
+		// that applies only while the lane is not crowded.
 		r.repeated = true
 		if !f.timeout {
 			r.op = ""

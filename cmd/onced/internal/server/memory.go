@@ -94,7 +94,8 @@ func dataLimit() uint64 {
 	return uint64(data.Cur)
 }
 
-// limitHeads refuses requests with a long URL or many headers if those in flight take more than limit bytes. net/http limits only each request.
+// limitHeads refuses requests with a long URL or many headers if those in flight take more than limit bytes. net/http
+// limits only each request.
 func limitHeads(next http.Handler, limit int64) http.Handler {
 	const fieldBytes = 64 // what a header takes besides its text
 	var heads intake.Budget
