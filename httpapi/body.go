@@ -101,7 +101,7 @@ func (c *call) readAll(body io.Reader, limit int64) ([]byte, error) {
 	if length < 0 {
 		length = limit
 	}
-	if err := c.received.Await(c.r.Context(), intake.Patience, length); err != nil {
+	if err := c.received.Await(c.r.Context(), intake.UploadPatience, length); err != nil {
 		return nil, err
 	}
 	setDeadline := http.NewResponseController(c.info.ResponseWriter).SetReadDeadline

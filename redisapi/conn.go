@@ -142,7 +142,9 @@ func (c *conn) fail(err error) {
 	case errors.As(err, &invalid):
 	case partial && errors.Is(err, io.EOF):
 		invalid = "the command is incomplete"
-	case partial && (errors.Is(err, os.ErrDeadlineExceeded) || err == intake.ErrNoMemory):
+	case err == intake.ErrNoMemory:
+		code, invalid = "TRYAGAIN ", "the command has stalled, and the server is receiving too many large values"
+	case partial && errors.Is(err, os.ErrDeadlineExceeded):
 		code, invalid = "TRYAGAIN ", "the command did not arrive in time" // Redis would wait, so ERR could go unnoticed.
 	default:
 		c.end(err)
@@ -380,7 +382,8 @@ func (c *conn) awaitCommand(n int) error {
 	held := c.received.Bytes()
 	if held == 0 {
 		c.received.Tenant = c.tenant
-		if c.received.Await(c.server.ctx, intake.Patience, int64(n)+intake.Small) == nil { // It leaves room for options.
+		const options = intake.Small // They can follow the value.
+		if c.received.Await(c.server.ctx, intake.UploadPatience, int64(n)+options) == nil {
 			return nil
 		}
 	} else if int64(n) <= held || c.received.TryAdd(int64(n)-held) {

@@ -335,5 +335,8 @@ func ResponseSize(r *onced.Response) (size int) {
 // Node has the budgets that the API and the Redis port of a node share.
 type Node struct{ Requests, Replies Budget }
 
-// Patience is how long their callers wait for memory. It is shorter than one try of a client.
-const Patience = 3 * time.Second
+// These are the times for which their callers wait for memory.
+const (
+	Patience       = 3 * time.Second  // for a reply; shorter than one try of a client
+	UploadPatience = 10 * time.Second // for a request, which can carry the result of an operation
+)
