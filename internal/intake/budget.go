@@ -338,5 +338,5 @@ type Node struct{ Requests, Replies Budget }
 // These are the times for which their callers wait for memory.
 const (
 	Patience       = 3 * time.Second  // for a reply; shorter than one try of a client
-	UploadPatience = 10 * time.Second // for a request, which can carry the result of an operation
+	UploadPatience = 20 * time.Second // for a request, which can carry the result of an operation
 )
