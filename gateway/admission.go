@@ -134,7 +134,11 @@ func (o *operation) reserve(left time.Duration) admission.Result {
 // them.
 func (o *operation) replayWithoutSlot() (onced.ReserveResult, error) {
 	defer o.g.gated.reads.Add(-1)
-	if o.g.gated.reads.Add(1) > maxReads && !o.g.gated.hasSeen(o.id.Key) {
+	limit := int64(maxReads)
+	if o.g.gated.hasSeen(o.id.Key) {
+		limit = maxSeenReads
+	}
+	if o.g.gated.reads.Add(1) > limit {
 		return onced.ReserveResult{}, o.g.overloaded(o.policy)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), o.g.RequestTimeout)
@@ -266,9 +270,9 @@ func (o *operation) isNewKey() (bool, error) {
 // requests may use only a part of the memory for bodies, so that the rest remains for replays.
 func (o *operation) delay(left time.Duration) bool {
 	left = max(left, o.policy.BreakerWait-time.Since(o.started))
-	size := o.bodyBytes + delayedOverhead
-	if left > 0 && o.g.delayed.tryAdd(o.id.Tenant, size, 0, o.cfg.Account.Single()) {
-		defer o.g.delayed.add(o.id.Tenant, -size)
+	hold := o.newHold(&o.g.delayed)
+	defer hold.Release()
+	if left > 0 && hold.TryAdd(o.holds.body.Bytes()+delayedOverhead) {
 		o.delayed = true
 	} else {
 		left = 0
@@ -325,6 +329,9 @@ const gateFloor = 64
 
 // maxReads limits how many unseen keys of full routes are read at once, only to find out whether they are replays.
 const maxReads = 32
+
+// maxSeenReads is the same for likely replays. Outside of a node, each read needs a connection.
+const maxSeenReads = 256
 
 var seenSeed = maphash.MakeSeed()
 

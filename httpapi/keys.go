@@ -30,7 +30,12 @@ func (c *call) reserve() error {
 	// A reserve ends when its client disconnects, because nobody would run the operation.
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
-	result, err := c.reserveKey(intake.Individual(ctx), r)
+	result, err := c.load(ctx, r.Wait, func(left time.Duration) (onced.ReserveResult, int, error) {
+		r := r
+		r.Wait = left
+		result, err := c.reserveKey(intake.Individual(ctx), r)
+		return result, replySize(result.Record.Response), err
+	})
 	if err != nil {
 		return err
 	}
@@ -44,6 +49,18 @@ func (c *call) reserve() error {
 	c.reply(status, outcome, c.encodeReserved(result))
 	return nil
 }
+
+// load is intake.Hold.Load for the key of the call. read gets the rest of the wait.
+func (c *call) load[T any](
+	ctx context.Context, wait time.Duration, read func(time.Duration) (T, int, error),
+) (T, error) {
+	left, leave := c.Memory.Replies.Join(ctx, c.id, wait)
+	defer leave()
+	return c.sent.Load(ctx, intake.Patience, c.id, func() (T, int, error) { return read(left) })
+}
+
+// replySize returns about how much memory a stored response needs, together with its encoding.
+func replySize(r *onced.Response) int { return 2 * intake.ResponseSize(r) }
 
 // reserveKey calls Keeper.Reserve. Clients cannot name a service, because a gateway would then look up the operation
 // with its own credentials. Nor can their guards span accounts, because they could then block other tenants. The limits of a
@@ -109,6 +126,7 @@ func (c *call) complete() error {
 	ctx, cancel := c.context(0, true)
 	defer cancel()
 	r.ByLookup = c.isByLookup()
+	c.Memory.Replies.Expect(c.id, replySize(r.Response))
 	record, err := c.Keeper.Complete(ctx, r)
 	c.warnOfLostResult(record, r.Response)
 	return c.replyRecord(record, err)
@@ -176,7 +194,10 @@ func (c *call) get() error {
 	}
 	ctx, cancel := c.context(wait, false)
 	defer cancel()
-	record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: wait, Stale: stale})
+	record, err := c.load(ctx, wait, func(left time.Duration) (onced.Record, int, error) {
+		record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: left, Stale: stale})
+		return record, replySize(record.Response), err
+	})
 	if err == nil && wait > 0 {
 		err = c.authenticateAgain()
 	}

@@ -33,6 +33,8 @@ type conn struct {
 	readAt time.Time // when the current input was read
 	muted  bool      // the client is gone and gets no more replies, but its remaining commands run
 
+	received, sent intake.Hold // the memory of a large command, and of large replies
+
 	endlessLocks map[string][]byte // their values by key; see noteLocks
 
 	interrupted atomic.Bool
@@ -72,12 +74,13 @@ type (
 
 func newConn(s *Server, accepted net.Conn) *conn {
 	c := &conn{Conn: accepted, server: s, id: s.ids.Add(1), database: "0", readAt: time.Now()}
+	c.received.Budget, c.sent.Budget = &s.Memory.Requests, &s.Memory.Replies
 	c.endlessLocks = map[string][]byte{}
 	if !s.AuthRequired {
 		c.tenant = DefaultUser
 	}
 	c.parser = parser{
-		r: bufio.NewReaderSize(c, inputBufferBytes), largeBytes: &s.largeBytes, anonymous: s.AuthRequired,
+		r: bufio.NewReaderSize(c, inputBufferBytes), await: c.awaitCommand, anonymous: s.AuthRequired,
 		maxBytes: s.MaxValueBytes + maxKeysBytes,
 	}
 	return c
@@ -86,7 +89,8 @@ func newConn(s *Server, accepted net.Conn) *conn {
 // serve runs the client's commands until the connection ends.
 func (c *conn) serve() {
 	defer c.Close()
-	defer c.parser.release()
+	defer c.received.Release()
+	defer c.sent.Release()
 	if m := c.server.Metrics; m != nil {
 		m.RedisConnections(1)
 		defer m.RedisConnections(-1)
@@ -105,6 +109,10 @@ func (c *conn) serve() {
 		}
 		if err != nil {
 			c.fail(err)
+		}
+		if c.received.Bytes() > 0 { // The batch has its arguments.
+			c.run()
+			c.received.Release()
 		}
 	}
 	c.send()
@@ -134,6 +142,8 @@ func (c *conn) fail(err error) {
 	case errors.As(err, &invalid):
 	case partial && errors.Is(err, io.EOF):
 		invalid = "the command is incomplete"
+	case err == intake.ErrNoMemory:
+		code, invalid = "TRYAGAIN ", "the command has stalled, and the server is receiving too many large values"
 	case partial && errors.Is(err, os.ErrDeadlineExceeded):
 		code, invalid = "TRYAGAIN ", "the command did not arrive in time" // Redis would wait, so ERR could go unnoticed.
 	default:
@@ -170,7 +180,11 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	// If the client is gone, its remaining input has also waited during the pause, so readAt must not advance.
 	gone := c.isGone(c.readAt)
-	n, err := c.Conn.Read(p)
+	var n int
+	err := c.received.Watch(func() (err error) {
+		n, err = c.Conn.Read(p)
+		return err
+	}, c.SetReadDeadline)
 	if !gone {
 		c.readAt = time.Now()
 	}
@@ -211,7 +225,7 @@ func (c *conn) send() {
 		return
 	}
 	c.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if _, err := c.Write(c.out.buf); err != nil {
+	if err := c.sent.Write(c.Conn, c.out.buf, c.SetWriteDeadline); err != nil {
 		c.muted = c.isGone(c.readAt) // Its input can still contain results.
 		if !c.muted {
 			c.end(err)
@@ -249,6 +263,17 @@ func (c *conn) write(reply writeReply, writes ...redistable.ValueWrite) error {
 	if len(c.keys) > 0 || len(c.writes)+len(writes) > redistable.MaxValueWrites {
 		c.run()
 	}
+	if writes[0].ReturnOld {
+		// A write cannot be repeated, so it waits for the memory that its reply is expected to need.
+		if size := c.sent.Budget.Expected(c.valueID(writes[0].Key)); size > 0 {
+			c.run()
+			c.sent.Tenant = c.tenant
+			if err := c.sent.Await(c.server.ctx, intake.Patience, size); err != nil {
+				return replyError(c.failure(err))
+			}
+		}
+	}
+	c.sent.Budget.Expect(c.valueID(writes[0].Key), 2*len(writes[0].Data))
 	c.writes = append(c.writes, writes...)
 	c.commands = append(c.commands, batched{command: c.current, count: len(writes), writeReply: reply})
 	if writes[0].ReturnOld { // The size of the results is unknown.
@@ -286,9 +311,7 @@ func (c *conn) run() {
 	if len(c.writes) > 0 {
 		results, err = c.writeValues()
 	} else {
-		read, err = c.server.Values.ReadValues(c.server.ctx, redistable.ReadValuesRequest{
-			Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData,
-		})
+		read, err = c.readValues()
 	}
 	c.auditReads(results, read.Values)
 	batchFailure := c.failure(err)
@@ -323,6 +346,51 @@ func (c *conn) run() {
 		}
 	}
 	c.batch = batch{commands: reuse(c.commands), writes: reuse(c.writes), keys: reuse(c.keys)}
+	if c.sent.Bytes() > 0 {
+		c.send()
+		c.sent.Release()
+	}
+}
+
+// readValues executes the reads of the batch, and counts the memory for their replies. The first key stands for all.
+func (c *conn) readValues() (redistable.ReadValuesResult, error) {
+	r := redistable.ReadValuesRequest{Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData}
+	if c.noData {
+		return c.server.Values.ReadValues(c.server.ctx, r)
+	}
+	c.sent.Tenant = c.tenant
+	first := c.valueID(c.keys[0])
+	return c.sent.Load(c.server.ctx, intake.Patience, first, func() (redistable.ReadValuesResult, int, error) {
+		read, err := c.server.Values.ReadValues(c.server.ctx, r)
+		size := 0
+		for _, v := range read.Values {
+			if v != nil {
+				size += 2 * len(v.Data) // The reply is a copy.
+			}
+		}
+		return read, size, err
+	})
+}
+
+func (c *conn) valueID(key string) onced.ID {
+	return onced.ID{Tenant: c.tenant, Scope: c.database, Key: onced.Key(key)}
+}
+
+// awaitCommand is parser.await. Only the first large argument waits, because clients could otherwise wait for each
+// other.
+func (c *conn) awaitCommand(n int) error {
+	held := c.received.Bytes()
+	if held == 0 {
+		c.received.Tenant = c.tenant
+		const options = intake.Small // They can follow the value.
+		if c.received.Await(c.server.ctx, intake.UploadPatience, int64(n)+options) == nil {
+			return nil
+		}
+	} else if int64(n) <= held || c.received.TryAdd(int64(n)-held) {
+		return nil
+	}
+	c.received.Release()
+	return errBusy
 }
 
 // erasedReply is the error for a command that needs an erased value. A null would make the application run its operation again.

@@ -1,0 +1,342 @@
+package intake
+
+import (
+	"context"
+	"hash/maphash"
+	"io"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// This file limits the memory that a process holds for its callers.
+//
+// Each use of memory has its own Budget, so that slow readers of replays cannot take what a running operation needs. A
+// caller waits only while it has nothing in that Budget, so callers cannot wait for each other.
+
+// Small is the number of bytes that a caller gets from a full Budget. Its connection costs about as much.
+const Small = 16 << 10
+
+// ErrNoMemory is the problem for a caller that has waited in vain. The key may have been used, so it must not change.
+var ErrNoMemory error = &onced.Problem{
+	Code: onced.CodeUnavailable, RetryAfter: time.Second,
+	Detail: "too many large requests or responses are in flight; try again with the same key",
+}
+
+// Budget counts bytes in memory. A tenant can use half of them, so that it cannot block all others.
+// It is safe for concurrent use. The zero value has no limit.
+type Budget struct {
+	Meter func(change int64) // can be nil
+
+	sizes [1 << 12]atomic.Uint64 // half of a key's hash, and its size; keys displace each other
+
+	mu          sync.Mutex
+	limit, used int64
+	shared      bool
+	byTenant    map[string]int64
+	duplicates  map[onced.ID]int // see Join
+	waiting     []*Hold          // in the order of their arrival
+}
+
+// SetLimit sets the limit in bytes. shared lets one tenant use all of it.
+func (b *Budget) SetLimit(limit int64, shared bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.limit, b.shared = limit, shared
+}
+
+// Used returns the number of bytes that are counted.
+func (b *Budget) Used() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// Hold is what one caller has in a Budget. Its methods must not be called concurrently, except for Add and TryAdd.
+type Hold struct {
+	Budget *Budget
+	Tenant string // must not change while the Hold has bytes
+
+	bytes   int64
+	wanted  int64         // while it waits
+	granted chan struct{} // closed when it has what it wanted
+}
+
+// Bytes returns the number of bytes that h counts.
+func (h *Hold) Bytes() int64 { return h.bytes }
+
+// fits reports whether there is room for n more bytes, if h then has total bytes. It requires the Budget's lock.
+func (h *Hold) fits(n, total int64) bool {
+	b := h.Budget
+	limit, small := b.limit, min(Small, b.limit>>10)
+	if limit == 0 || total <= small {
+		return true
+	}
+	if total <= 8*small { // Large callers leave room for ordinary ones.
+		limit += limit / 4
+	}
+	others := b.byTenant[h.Tenant] - h.bytes
+	withinShare := b.shared || others == 0 || 2*(others+h.bytes+n) <= limit
+	return withinShare && b.used+n <= limit
+}
+
+// count requires the Budget's lock.
+func (h *Hold) count(n int64) {
+	b := h.Budget
+	if b.byTenant == nil {
+		b.byTenant = map[string]int64{}
+	}
+	h.bytes += n
+	b.used += n
+	b.byTenant[h.Tenant] += n
+	if b.byTenant[h.Tenant] == 0 {
+		delete(b.byTenant, h.Tenant)
+	}
+	if b.Meter != nil {
+		b.Meter(n)
+	}
+}
+
+// Fits reports whether TryAdd would count n more bytes now.
+func (h *Hold) Fits(n int64) bool {
+	h.Budget.mu.Lock()
+	defer h.Budget.mu.Unlock()
+	return h.fits(n, h.bytes+n)
+}
+
+// TryAdd counts n more bytes, and reports whether they fit. Otherwise, it counts nothing.
+func (h *Hold) TryAdd(n int64) bool {
+	h.Budget.mu.Lock()
+	defer h.Budget.mu.Unlock()
+	ok := h.fits(n, h.bytes+n)
+	if ok {
+		h.count(n)
+	}
+	return ok
+}
+
+// Add counts n more bytes, even if they do not fit. n can be negative.
+func (h *Hold) Add(n int64) {
+	if n == 0 {
+		return
+	}
+	b := h.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	h.count(n)
+	if n < 0 {
+		b.waiting = slices.DeleteFunc(b.waiting, (*Hold).grant)
+	}
+}
+
+// Release frees the bytes of h, which can be used again.
+func (h *Hold) Release() { h.Set(0) }
+
+// grant gives h what it wants if any room is left, and reports whether it did. If all of it had to fit, smaller
+// callers could overtake it forever. One caller counts for at most half, so that other tenants do not wait for it.
+func (h *Hold) grant() bool {
+	ok := h.fits(1, h.wanted)
+	if ok {
+		h.count(min(h.wanted, h.Budget.limit/2))
+		close(h.granted)
+	}
+	return ok
+}
+
+// Await replaces the bytes of h with n, but does not count a Small number. It waits for room, and returns ErrNoMemory
+// if patience or ctx ends first, or if too many callers wait already.
+func (h *Hold) Await(ctx context.Context, patience time.Duration, n int64) error {
+	h.Release()
+	if n <= Small {
+		return nil
+	}
+	h.wanted, h.granted = n, make(chan struct{})
+	b := h.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if h.grant() {
+		return nil
+	}
+	if patience != forever && int64(len(b.waiting)) > b.limit/waiterBytes {
+		return ErrNoMemory
+	}
+	b.waiting = append(b.waiting, h)
+	b.mu.Unlock()
+	select {
+	case <-h.granted:
+	case <-ctx.Done():
+	case <-time.After(patience):
+	}
+	b.mu.Lock()
+	if i := slices.Index(b.waiting, h); i >= 0 {
+		b.waiting = slices.Delete(b.waiting, i, i+1)
+		return ErrNoMemory
+	}
+	return nil
+}
+
+const (
+	waiterBytes = 32 << 10 // about what the connection and the goroutines of a waiting caller take
+	forever     = math.MaxInt64
+)
+
+// Take is Await for work that must not fail. Another limit must bound the number of its callers.
+func (h *Hold) Take(n int64) { _ = h.Await(context.Background(), forever, n) }
+
+// Set replaces the bytes of h with n, even if they do not fit.
+func (h *Hold) Set(n int) { h.Add(int64(n) - h.bytes) }
+
+// Load calls load for a key, and counts the size that it returns. If the key is known to be large, it first waits for
+// room, for up to patience. If it turns out not to fit, Load drops the result, waits, and calls load again. So load
+// must be safe to repeat unless its size is small.
+func (h *Hold) Load[T any](
+	ctx context.Context, patience time.Duration, id onced.ID, load func() (T, int, error),
+) (T, error) {
+	for wanted := h.Budget.Expected(id); ; {
+		if wanted > 0 {
+			if err := h.Await(ctx, patience, wanted); err != nil {
+				return *new(T), err
+			}
+		}
+		result, size, err := load()
+		h.Budget.Expect(id, size)
+		if wanted > 0 {
+			h.Set(size)
+			return result, err
+		}
+		wanted = int64(size)
+		if size <= Small || h.TryAdd(wanted) {
+			return result, err
+		}
+	}
+}
+
+// Join admits a call that can wait for the operation of a key, and returns the rest of its wait. The caller must call
+// leave when it has its result. All such calls read the response when the operation ends, before its size is known.
+// So only a few wait in the table, and the others wait here.
+func (b *Budget) Join(ctx context.Context, id onced.ID, wait time.Duration) (left time.Duration, leave func()) {
+	const maxDuplicates = 32
+	for wait > 0 && ctx.Err() == nil {
+		if b.countDuplicates(id, 1) <= maxDuplicates {
+			return wait, func() { b.countDuplicates(id, -1) }
+		}
+		b.countDuplicates(id, -1)
+		pause := min(wait, time.Duration(10+rand.N(40))*time.Millisecond)
+		time.Sleep(pause)
+		wait -= pause
+	}
+	return 0, func() {}
+}
+
+func (b *Budget) countDuplicates(id onced.ID, change int) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.duplicates == nil {
+		b.duplicates = map[onced.ID]int{}
+	}
+	n := b.duplicates[id] + change
+	b.duplicates[id] = n
+	if n == 0 {
+		delete(b.duplicates, id)
+	}
+	return n
+}
+
+// Expect remembers the size of a key if it is large, so that a crowd of callers does not read it before they have
+// room.
+func (b *Budget) Expect(id onced.ID, size int) {
+	if size > Small {
+		hash := maphash.Comparable(seed, id)
+		b.sizes[hash%uint64(len(b.sizes))].Store(hash>>32<<32 | uint64(size))
+	}
+}
+
+// Expected returns the size of a key from Expect, or 0.
+func (b *Budget) Expected(id onced.ID) int64 {
+	hash := maphash.Comparable(seed, id)
+	if entry := b.sizes[hash%uint64(len(b.sizes))].Load(); entry>>32 == hash>>32 {
+		return int64(uint32(entry))
+	}
+	return 0
+}
+
+var seed = maphash.MakeSeed()
+
+// A client has stalled if it takes longer than stallTime for a Piece of that many bytes.
+const (
+	Piece     = 64 << 10
+	stallTime = time.Second
+)
+
+// Watch calls move, which reads a Piece from a client or writes one to it. If the client stalls while other callers
+// wait for its memory, Watch ends move with setDeadline, and returns ErrNoMemory. h can be nil.
+func (h *Hold) Watch(move func() error, setDeadline func(time.Time) error) error {
+	if h == nil || h.bytes == 0 {
+		return move()
+	}
+	moved, isCut := make(chan struct{}), make(chan bool, 1)
+	timer := time.AfterFunc(stallTime, func() { isCut <- h.cutWhenNeeded(moved, setDeadline) })
+	err := move()
+	close(moved)
+	if !timer.Stop() && <-isCut {
+		return ErrNoMemory
+	}
+	return err
+}
+
+// Write writes data to a client, and watches each Piece.
+func (h *Hold) Write(w io.Writer, data []byte, setDeadline func(time.Time) error) error {
+	for piece := range slices.Chunk(data, Piece) {
+		if err := h.Watch(func() error { _, err := w.Write(piece); return err }, setDeadline); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cutWhenNeeded ends a stalled transfer as soon as another caller needs its memory. It returns false if it moves
+// first.
+func (h *Hold) cutWhenNeeded(moved <-chan struct{}, setDeadline func(time.Time) error) bool {
+	for !h.isNeeded() {
+		select {
+		case <-moved:
+			return false
+		case <-time.After(stallTime / 4):
+		}
+	}
+	return setDeadline(time.Unix(1, 0)) == nil
+}
+
+func (h *Hold) isNeeded() bool {
+	b := h.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.waiting, func(other *Hold) bool {
+		return other.Tenant == h.Tenant || b.used >= b.limit
+	})
+}
+
+// ResponseSize returns about how much memory a stored response takes. r can be nil.
+func ResponseSize(r *onced.Response) (size int) {
+	if r == nil {
+		return 0
+	}
+	for _, h := range r.Headers {
+		size += len(h.Name) + len(h.Value)
+	}
+	return size + len(r.Body)
+}
+
+// Node has the budgets that the API and the Redis port of a node share.
+type Node struct{ Requests, Replies Budget }
+
+// These are the times for which their callers wait for memory.
+const (
+	Patience       = 3 * time.Second  // for a reply; shorter than one try of a client
+	UploadPatience = 20 * time.Second // for a request, which can carry the result of an operation
+)
