@@ -283,12 +283,20 @@ func TestSlowRequestsWithManyHeaders(t *testing.T) {
 			toGateway.addr = s.gateway.Gateway
 			toGateway.input = sameInput(crowdRequest("POST /small", "k", 1, headers...))
 			s.measure(func() {
-				var api sync.WaitGroup
-				api.Go(func() { s.sendCrowd(toAPI, "waiting", "431", sameKey, "cut") })
+				s.sendCrowd(toAPI, "waiting", "431", sameKey, "cut")
 				s.sendCrowd(toGateway, "waiting", "431", "400", sameKey, "cut")
-				api.Wait()
 			})
 		})
+	}
+}
+
+// TestUnfinishedHeaders has clients that no budget can count, because they have no request yet.
+func TestUnfinishedHeaders(t *testing.T) {
+	s := startLargeSite(t)
+	head := "POST /small HTTP/1.1\r\nHost: shop\r\n" + strings.Repeat("A: "+strings.Repeat("a", 120)+"\r\n", 490)
+	for _, p := range []*harness.Node{s.node, s.gateway} {
+		c := crowd{addr: p.Gateway, clients: 1000, input: sameInput(head), slow: true}
+		s.measure(func() { s.sendCrowd(c, "waiting", "400", "cut") })
 	}
 }
 

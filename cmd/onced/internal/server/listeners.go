@@ -93,7 +93,11 @@ func (l *listeners) serve() {
 		if e.server == nil {
 			continue
 		}
-		e.server.ConnState = l.newConns.track
+		limit := newConnectionLimit(usableMemory()/connectionBytes, l.stopping.Load)
+		e.server.ConnState = func(conn net.Conn, state http.ConnState) {
+			l.newConns.track(conn, state)
+			limit.track(conn, state)
+		}
 		e.server.Handler = l.closeConnsOnDrain(limitHeads(e.server.Handler, usableMemory()/16))
 		e.tls = e.server.TLSConfig != nil
 		var listener net.Listener = &loggedListener{Listener: e.listener, log: l.log}
