@@ -114,6 +114,13 @@ func (r *Row) Append(b []byte) []byte {
 	return b
 }
 
+// Size returns the length of the row's encoding without its response.
+func (r *Row) Size() int {
+	bare := *r
+	bare.Response = nil
+	return len(bare.Append(make([]byte, 0, 1<<10)))
+}
+
 // DecodeRow decodes a row. It does not retain b.
 func DecodeRow(b []byte) (*Row, error) {
 	d := decoder{b: b}
@@ -217,6 +224,15 @@ func appendResponse(b []byte, r *command.Response) []byte {
 
 // DecodeResponse decodes the response of a completed row. It does not retain b.
 func DecodeResponse(b []byte) (*onced.Response, error) {
+	r, err := viewResponse(b)
+	if err == nil {
+		r.Body = slices.Clone(r.Body)
+	}
+	return r, err
+}
+
+// viewResponse is like DecodeResponse, but the body is a part of b.
+func viewResponse(b []byte) (*onced.Response, error) {
 	d := decoder{b: b}
 	version := d.byte()
 	r := &onced.Response{BodyOmitted: d.byte() != 0, Status: int(d.uvarint())}
@@ -230,7 +246,7 @@ func DecodeResponse(b []byte) (*onced.Response, error) {
 	for i := range r.Headers {
 		r.Headers[i] = onced.Header{Name: string(d.bytes()), Value: string(d.bytes())}
 	}
-	r.Body = slices.Clone(d.bytes())
+	r.Body = d.bytes()
 	r.Reference = string(d.bytes())
 	if err := d.finish("response", version, responseVersion); err != nil {
 		return nil, err

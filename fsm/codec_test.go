@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -323,4 +324,19 @@ func FuzzDecodeEntry(f *testing.F) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func TestListDoesNotCopyTheBody(t *testing.T) {
+	allocations := func(body string) float64 {
+		response := fmt.Appendf(nil, "\x01\x00\x64\x00%c%s\x00", len(body), body)
+		row := &fsm.Row{Phase: fsm.PhaseCompleted, Retention: 1, Response: response}
+		return testing.AllocsPerRun(10, func() {
+			if r, _, err := fsm.ListedRecord(onced.ID{}, row, 0); err != nil || r.ResponseStatus != 100 {
+				t.Fatal(r, err)
+			}
+		})
+	}
+	if with, without := allocations("body"), allocations(""); with > without {
+		t.Errorf("a body takes %v allocations", with-without)
+	}
 }

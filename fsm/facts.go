@@ -51,9 +51,13 @@ func FactsOf(id onced.ID, v View) (f admin.Facts, _ error) {
 // ListedRecord is like RecordOf, but sets ResponseStatus, and describes a released key too. lacksBody means that no retry
 // can get the response.
 func ListedRecord(id onced.ID, r *Row, now int64) (_ onced.Record, lacksBody bool, _ error) {
-	record, err := RecordWithResponse(id, r, now)
-	if response := record.Response; response != nil {
-		record.ResponseStatus, record.Response = response.Status, nil
+	record := RecordOf(id, r, now)
+	if record.State == onced.StateCompleted {
+		response, err := viewResponse(r.Response)
+		if err != nil {
+			return record, false, err
+		}
+		record.ResponseStatus = response.Status
 		lacksBody = response.BodyOmitted && response.Reference == ""
 		lacksBody = lacksBody || r.IsErased()
 	}
@@ -65,7 +69,7 @@ func ListedRecord(id onced.ID, r *Row, now int64) (_ onced.Record, lacksBody boo
 		record.Attempts, record.Attempt = attempts, attempts[len(attempts)-1].Number
 		record.CreatedAt, record.ErasedAt = attempts[0].StartedAt, onced.Instant(r.Extra.ErasedAt)
 	}
-	return record, lacksBody, err
+	return record, lacksBody, nil
 }
 
 // gapOfRecord returns the start of the latest gap in which the key may have had an attempt without a record, or 0.

@@ -14,11 +14,8 @@ import (
 	"github.com/onced/onced/internal/stored"
 )
 
-// A page of an export ends when it has read this many keys or bytes.
-const (
-	exportKeys  = 5000
-	exportBytes = 1 << 20
-)
+// A page of an export ends when it has read this many keys, or pageBytes.
+const exportKeys = 5000
 
 // Export returns a page of the records and values that have not ended, and then of the memos. from is nil or the previous
 // page's next, which is nil after the last page.
@@ -54,7 +51,7 @@ func (d *db) export(from []byte, meta fsm.Meta) (items []admin.Item, next []byte
 	defer func() { err = errors.Join(err, iter.Close()) }()
 	keys, size := 0, 0
 	for ok := iter.SeekGE(from); ok; ok = iter.Next() {
-		if keys++; keys > exportKeys || size >= exportBytes {
+		if keys++; keys > exportKeys || size >= pageBytes {
 			return items, bytes.Clone(iter.Key()), nil
 		}
 		item, err := readItem(direct{s}, iter, meta)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,6 +14,12 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/stored"
+)
+
+// These limits keep the memory of all scans independent of the table's size, and of the number of callers.
+const (
+	pageBytes  = 1 << 20 // A page ends once it has read this much, even if few of the rows match.
+	maxReaders = 4       // that read a page at the same time, and that have a turn
 )
 
 // ListQuery selects records.
@@ -63,12 +70,26 @@ type ListRow struct {
 // ListPage is one page of records, ordered by tenant, scope, and key.
 type ListPage struct {
 	Rows []ListRow
-	Next onced.ID // the After of the next page, if More is set
+	Next onced.ID // the After of the next page, if More is set; otherwise zero
 	More bool     // there may be more records, even if this page is empty
 }
 
+// TakeTurn waits until few other callers hold pages in memory, and returns the function that ends the turn. A call
+// that reads only one page and converts it immediately needs none, so that payments rarely wait for long lists.
+func (t *Table) TakeTurn(ctx context.Context) (end func(), _ error) {
+	select {
+	case t.turns <- struct{}{}:
+		return func() { <-t.turns }, nil
+	case <-ctx.Done():
+		return nil, errors.New("this node is busy with other lists")
+	}
+}
+
 // List returns the first page of records that match a query. They are all from the same point in time.
+// Only More says whether the page is the last one.
 func (t *Table) List(q ListQuery) (ListPage, error) {
+	t.pageReads <- struct{}{}
+	defer func() { <-t.pageReads }()
 	if q.Work <= 0 {
 		q.Work = 10_000
 	}
@@ -129,13 +150,13 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 
 	page.Next = q.After
 	ok := iter.First()
-	for work := 0; ok; work++ {
+	for work, size := 0, 0; ok; work++ {
 		id, err := decodeValueID(iter.Key()[len(space):])
 		if err != nil {
 			return page, err
 		}
 		if stored.InService(id.Tenant, q.Service) { // Another service is skipped in one step.
-			if len(page.Rows) >= q.Limit || work >= q.Work {
+			if len(page.Rows) >= q.Limit || work >= q.Work || size >= pageBytes {
 				page.More = true
 				return page, nil
 			}
@@ -153,13 +174,16 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 		if err != nil {
 			return page, err
 		}
+		if row != nil {
+			size += row.Size() + len(row.Response)
+		}
 		selected := row != nil && (!q.Unconfirmed || row.IsUnconfirmed())
 		if selected && (q.Match == nil || q.Match(row)) {
 			page.Rows = append(page.Rows, ListRow{id, row})
 		}
 		ok = iter.Next()
 	}
-	return page, iter.Error()
+	return ListPage{Rows: page.Rows}, iter.Error()
 }
 
 func (q ListQuery) matchesAccount(tenant string) bool {

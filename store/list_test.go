@@ -2,7 +2,11 @@ package store
 
 import (
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
@@ -112,4 +116,56 @@ func TestFilterKnowsItsGuards(t *testing.T) {
 			t.Errorf("%+v: got %d keys, %v", c, got, err)
 		}
 	}
+}
+
+func TestPageEndsAfterLargeRows(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	const rows = 10
+	commit(t, table, 1, func(tx *Tx) {
+		raise(tx)
+		for i := range uint64(rows) {
+			tx.PutRow(keyOf(i), nil, completed(1, 5, strings.Repeat("b", pageBytes/2)))
+		}
+	})
+	for _, matches := range []bool{true, false} {
+		read := 0
+		q := ListQuery{Limit: rows, Match: func(*fsm.Row) bool {
+			read++
+			return matches
+		}}
+		if page, err := table.List(q); err != nil || read != 2 || !page.More || page.Next != keyOf(1) {
+			t.Errorf("the first page has read %d rows, want 2; more: %t, next: %q, %v", read, page.More, page.Next, err)
+		}
+	}
+	if got := listAll(t, table, ListQuery{Limit: rows}); len(got) != rows {
+		t.Errorf("the pages have %d rows, want %d", len(got), rows)
+	}
+}
+
+func TestFewPagesAreReadAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, err := openMem(t, vfs.NewMem(), noFatal(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer mustClose(t, dir)
+		fill(t, dir.Table(), 1, 1)
+		var reading atomic.Int64
+		var lists sync.WaitGroup
+		proceed := make(chan struct{})
+		q := ListQuery{Limit: 1, Match: func(*fsm.Row) bool {
+			reading.Add(1)
+			<-proceed
+			return true
+		}}
+		for range 3 * maxReaders {
+			lists.Go(func() { _, _ = dir.Table().List(q) })
+		}
+		synctest.Wait()
+		if got := reading.Load(); got != maxReaders {
+			t.Errorf("%d pages are read at once, want %d", got, maxReaders)
+		}
+		close(proceed)
+		lists.Wait()
+	})
 }

@@ -33,6 +33,9 @@ type Table struct {
 
 	state atomic.Pointer[tableState] // changes after the batch that contains it is committed
 
+	pageReads chan struct{} // has an element for each page that List is reading
+	turns     chan struct{} // has an element for each turn; see TakeTurn
+
 	checkpoints atomic.Uint64 // the number of checkpoints so far, for their names
 	rewrites    atomic.Uint64 // the same for the files that were encrypted again
 }
@@ -208,6 +211,7 @@ func openTable(f files, o dbOptions) (*Table, error) {
 		return nil, err
 	}
 	t := &Table{files: f, opts: o, db: d, writer: new(batchWriter)}
+	t.pageReads, t.turns = make(chan struct{}, maxReaders), make(chan struct{}, maxReaders)
 	t.state.Store(&state)
 	return t, nil
 }

@@ -20,7 +20,7 @@ import (
 // erased record gets no new ones.
 
 const (
-	erasePage = 500 // rows, values, or decisions that one call reads
+	erasePage = 500 // rows, values, or decisions that one call reads at most
 	// A command ends once it has this much work, so that it delays other requests only briefly. The unit is a small row.
 	eraseWork      = 128
 	eraseWorkBytes = 16 << 10 // of content that count as another row
@@ -61,6 +61,11 @@ func (k *Calls) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRes
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
 		return onced.EraseResult{}, Unavailable(fmt.Errorf("erasing: %w", err))
 	}
+	end, err := k.table.TakeTurn(ctx)
+	if err != nil {
+		return onced.EraseResult{}, Unavailable(err)
+	}
+	defer end()
 	e := &erasure{EraseRequest: r, k: k, ctx: ctx, next: new(fsm.Erasure)}
 	if r.Account != "" {
 		e.tenants, err = k.tenantsOf(r.Account, r.OfService)
@@ -166,9 +171,6 @@ func (e *erasure) records(after onced.ID) (onced.ID, error) {
 		if err == nil {
 			err = e.record(r.ID, r.Row)
 		}
-	}
-	if !page.More {
-		page.Next = onced.ID{}
 	}
 	return page.Next, err
 }
@@ -379,9 +381,6 @@ func (e *erasure) notes(after onced.ID) (_ onced.ID, err error) {
 		if err == nil && r.Row.Phase == fsm.PhaseCompleted {
 			err = e.note(r.ID, r.Row)
 		}
-	}
-	if !page.More {
-		page.Next = onced.ID{}
 	}
 	return page.Next, err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/onced/onced"
@@ -72,36 +73,59 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 			return id.Digest() == r.Digest
 		}
 	}
-	// The table returns a page after it has read a certain number of records, even if few of them
-	// match. Otherwise, a rare match would block it for a long time.
-	result := onced.ListResult{Records: []onced.Record{}}
-	for {
-		page, err := k.table.List(query)
+	// Most lists need only one page of the table. The others start again in their turn, so they hold nothing until then.
+	result, isFull, err := k.fill(ctx, query, now, 1)
+	if err == nil && !isFull {
+		end, busy := k.table.TakeTurn(ctx)
+		if busy != nil {
+			return onced.ListResult{}, Unavailable(busy)
+		}
+		defer end()
+		result, _, err = k.fill(ctx, query, now, math.MaxInt)
+	}
+	if err != nil {
+		k.node.Fail(err)
+		return onced.ListResult{}, Unavailable(err)
+	}
+	if r.LabelValue != "" {
+		admin.MarkRepeats(result.Records, r.LabelValue)
+	}
+	return result, nil
+}
+
+// maxListBytes ends a list of records that have long histories or inputs. Responses do not count, because gateways
+// expect all of a few notes in one list, however large those are.
+const maxListBytes = 2 << 20
+
+// fill reads pages of the table until the list is full, or its time is over. If that takes more than maxPages, it
+// returns nothing.
+func (k *Calls) fill(ctx context.Context, q store.ListQuery, now int64, maxPages int) (
+	_ onced.ListResult, isFull bool, _ error,
+) {
+	records, size := []onced.Record{}, 0
+	for range maxPages {
+		page, err := k.table.List(q)
 		if err != nil {
-			k.node.Fail(err)
-			return onced.ListResult{}, Unavailable(err)
+			return onced.ListResult{}, false, err
 		}
 		for _, row := range page.Rows {
 			record, err := k.listed(row, now)
 			if err != nil {
-				k.node.Fail(err)
-				return onced.ListResult{}, Unavailable(err)
+				return onced.ListResult{}, false, err
 			}
-			result.Records = append(result.Records, record)
+			records = append(records, record)
+			size += row.Row.Size()
 		}
+		q.After, q.Limit = page.Next, q.Limit-len(page.Rows)
+		hasDigest := q.MatchID != nil && len(records) >= len(k.table.Services(q.Service)) // One record of a service has it.
 		switch {
-		case !page.More, r.Digest != "" && len(result.Records) >= len(k.table.Services(r.OfService)): // One record of a service has it.
-		case len(result.Records) >= limit, ctx.Err() != nil:
-			result.NextCursor = encodeCursor(page.Next)
-		default:
-			query.After, query.Limit = page.Next, limit-len(result.Records)
-			continue
+		case !page.More, hasDigest:
+			return onced.ListResult{Records: records}, true, nil
+		case q.Limit == 0, size >= maxListBytes, ctx.Err() != nil:
+			return onced.ListResult{Records: records, NextCursor: encodeCursor(page.Next)}, true, nil
 		}
-		if r.LabelValue != "" {
-			admin.MarkRepeats(result.Records, r.LabelValue)
-		}
-		return result, nil
 	}
+	return onced.ListResult{}, false, nil
 }
 
 func (k *Calls) listed(row store.ListRow, now int64) (onced.Record, error) {

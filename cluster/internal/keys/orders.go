@@ -68,9 +68,7 @@ func (k *Calls) ListRefusedPayments(ctx context.Context, r onced.ListRequest) (r
 			result.Records = append(result.Records, refused)
 		}
 	}
-	if page.More {
-		result.NextCursor = string(page.Next.Key)
-	}
+	result.NextCursor = string(page.Next.Key)
 	return result, nil
 }
 
@@ -81,9 +79,6 @@ func (e *erasure) refusedPayments(after onced.ID) (onced.ID, error) {
 		if refused, ok := order.Row.RefusedPayment(); ok && err == nil {
 			err = e.refusedPayment(order.ID, refused)
 		}
-	}
-	if !page.More {
-		page.Next = onced.ID{}
 	}
 	return page.Next, err
 }

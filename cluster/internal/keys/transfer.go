@@ -99,6 +99,11 @@ func (k *Calls) Export(ctx context.Context, cursor string) (admin.ExportResult, 
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
 		return admin.ExportResult{}, Unavailable(fmt.Errorf("exporting: %w", err))
 	}
+	end, err := k.table.TakeTurn(ctx)
+	if err != nil {
+		return admin.ExportResult{}, Unavailable(err)
+	}
+	defer end()
 	items, next, err := k.table.Export(from)
 	if err != nil {
 		k.node.Fail(err)
