@@ -33,6 +33,9 @@ func (tx *Tx) Due(now int64, limit int) (items []fsm.DueItem, err error) {
 			return nil
 		case item.Value:
 			value, err := fsm.DecodeValue(stored)
+			if err == nil && value.At(now) == nil { // It will only be deleted, and all data together can be very large.
+				value.Data = nil
+			}
 			tx.values[item.ID] = &txValue{id: item.ID, old: value, value: value}
 			return err
 		}

@@ -600,3 +600,22 @@ func TestRecordSize(t *testing.T) {
 		t.Errorf("a completed record takes %.0f bytes on disk, less than its content", got)
 	}
 }
+
+func TestDueKeepsOnlyTheDataOfLiveValues(t *testing.T) {
+	table, data := mustOpenMem(t, vfs.NewMem()).Table(), make([]byte, 2*maxCachedValue)
+	expired, extended := id("t", "0", "expired"), id("t", "0", "extended")
+	commit(t, table, 1, func(tx *Tx) {
+		raise(tx)
+		tx.PutValue(expired, nil, &fsm.Value{Data: data, DueAt: 10, ExpiresAt: 10})
+		tx.PutValue(extended, nil, &fsm.Value{Data: data, DueAt: 10, ExpiresAt: 11})
+	})
+	tx := table.Begin()
+	if items, err := tx.Due(10, 2); len(items) != 2 || err != nil {
+		t.Fatal(items, err)
+	}
+	for key, want := range map[onced.ID]int{expired: 0, extended: len(data)} {
+		if v, err := tx.Value(key); err != nil || len(v.Data) != want {
+			t.Errorf("%s: got %+v, %v, want %d bytes", key.Key, v, err, want)
+		}
+	}
+}
