@@ -196,8 +196,8 @@ func storedDigest(value string, position int) (digest string, erased bool) {
 	return digest, true
 }
 
-// digestOfValue returns what identifies a value, whether it is erased or not. It is stored, so it must never change.
-func digestOfValue(value string) string {
+// LabelValueDigest returns what identifies a value, even an erased one. It is stored, so it must never change.
+func LabelValueDigest(value string) string {
 	if digest, erased := storedDigest(value, valueDigest); erased {
 		return digest
 	}
@@ -208,7 +208,7 @@ func digestOfValue(value string) string {
 // SameLabelValue reports whether two labels have the same value. Either can be erased.
 func SameLabelValue(a, b string) bool {
 	if strings.HasPrefix(a, erasedLabel) || strings.HasPrefix(b, erasedLabel) {
-		return digestOfValue(a) == digestOfValue(b)
+		return LabelValueDigest(a) == LabelValueDigest(b)
 	}
 	return LabelValue(a) == LabelValue(b)
 }
@@ -237,7 +237,7 @@ func (s *Subject) Erased(index func(value string) [8]byte) *Subject {
 	for name, value := range s.Labels {
 		if !strings.HasPrefix(value, erasedLabel) {
 			prefix := index(value)
-			b := []byte(erasedLabel + hex.EncodeToString(prefix[:]) + "." + digestOfValue(value))
+			b := []byte(erasedLabel + hex.EncodeToString(prefix[:]) + "." + LabelValueDigest(value))
 			for _, g := range [...]Guard{s.OncePer, s.OneAtATime} {
 				if b = append(b, '.'); g.Label == name {
 					b = s.AppendDigest(b, g)
