@@ -174,6 +174,8 @@ func (r *reportReader) addFields(cells map[string]string, prefix string, object 
 			}
 			cells[name] = strings.TrimSpace(text)
 		}
-		r.addFields(cells, name+".", value)
+		if slices.ContainsFunc(r.columns, func(column string) bool { return strings.HasPrefix(column, name+".") }) {
+			r.addFields(cells, name+".", value)
+		}
 	}
 }

@@ -46,3 +46,23 @@ func TestReadReport(t *testing.T) {
 		}
 	}
 }
+
+func TestReportIgnoresDeepFields(t *testing.T) {
+	allocations := func(levels int) float64 {
+		line := `{"a":{"b":"x","c":` + strings.Repeat(`{"a":`, levels) + "1" + strings.Repeat("}", levels+2)
+		return testing.AllocsPerRun(1, func() {
+			file, err := OpenFile(t.Context(), "-", strings.NewReader(line))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer file.Close()
+			if rows, err := file.ReadReport([]string{"a.b"}); err != nil || rows[0].Cells["a.b"] != "x" {
+				t.Fatal(rows, err)
+			}
+		})
+	}
+	const levels = 1000
+	if more := allocations(levels) - allocations(1); more > levels/2 {
+		t.Errorf("%d levels take %v more allocations than one", levels, more)
+	}
+}
