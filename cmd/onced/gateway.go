@@ -15,7 +15,6 @@ type gatewayCommand struct {
 
 // Run protects an upstream until a signal arrives.
 func (c *gatewayCommand) Run(a *cli.App, parsed *kong.Context) error {
-	server.LimitMemory()
 	hangups := server.PrepareSignals()
 	load := func() (config.Gateway, error) { return config.LoadGateway(c.Gateway, isSet(parsed)) }
 	settings, err := load()

@@ -70,6 +70,7 @@ const description = `onced makes a sensitive HTTP operation happen once, no matt
 Every flag is also an environment variable, such as ONCED_NODE_ID for --node-id. An empty variable is ignored.`
 
 func main() {
+	server.LimitMemory()
 	if len(os.Args) > 1 && (os.Args[1] == "serve" || os.Args[1] == "gateway") {
 		if err := server.SetTimerSlack(); err != nil {
 			os.Exit((&cli.App{Stderr: os.Stderr}).Exit(err))

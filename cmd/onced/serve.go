@@ -21,7 +21,6 @@ type serveCommand struct {
 
 // Run serves until a signal arrives or the node fails.
 func (c *serveCommand) Run(a *cli.App, parsed *kong.Context) error {
-	server.LimitMemory()
 	hangups := server.PrepareSignals()
 	load := func() (config.Serve, error) { return config.Load(c.Serve, isSet(parsed)) }
 	settings, err := load()

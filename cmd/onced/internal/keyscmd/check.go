@@ -85,19 +85,10 @@ func (c *keysCheck) find(ctx context.Context, k cli.KeyClient) (found []onced.Re
 
 // listPaid returns the records of a list that the answer paid has completed.
 func (c *keysCheck) listPaid(ctx context.Context, k cli.KeyClient, r onced.ListRequest) (paid []onced.Record, _ error) {
-	r.AllTenants, r.Limit = c.Tenant == "", onced.MaxListLimit
-	for {
-		page, err := k.Client.List(ctx, r)
-		if err != nil {
-			return nil, err
-		}
-		for _, record := range page.Records {
-			if record.OrderStatus == onced.OrderPaid {
-				paid = append(paid, record)
-			}
-		}
-		if r.Cursor = page.NextCursor; r.Cursor == "" {
-			return paid, nil
-		}
-	}
+	r.AllTenants = c.Tenant == ""
+	err := eachPage(ctx, k, r, func(records []onced.Record) error {
+		paid = append(paid, slices.DeleteFunc(records, func(r onced.Record) bool { return r.OrderStatus != onced.OrderPaid })...)
+		return nil
+	})
+	return paid, err
 }

@@ -101,15 +101,16 @@ func isOpen(r onced.Record) bool {
 // withValue returns all records that the token can read and that have a label with the value, in the order of their start.
 func withValue(ctx context.Context, k cli.KeyClient, r onced.ListRequest) (records []onced.Record, _ error) {
 	value := r.LabelValue
-	r.AllTenants, r.Limit = true, onced.MaxListLimit
-	for more := true; more; more = r.Cursor != "" {
-		page, err := listReadable(ctx, k, &r)
-		if err != nil {
-			return nil, err
+	r.AllTenants = true
+	err := eachPage(ctx, k, r, func(page []onced.Record) error {
+		records = append(records, page...)
+		if len(records) > maxListRecords {
+			return fmt.Errorf("more than %d records have this value; name a KEY instead", maxListRecords)
 		}
-		if records, r.Cursor = append(records, page.Records...), page.NextCursor; len(records) > maxListRecords {
-			return nil, fmt.Errorf("more than %d records have this value; name a KEY instead", maxListRecords)
-		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
 	for _, r := range records { // The guards are compared by their values, which the caller knows even if they are erased.
 		for name, have := range r.Subject.Labels {

@@ -90,13 +90,14 @@ func (c *keysGet) Run(a *cli.App, parsed *kong.Context) error {
 				return missing
 			}
 		}
-		if err := search.run(ctx); err != nil {
+		// Orders have an index, while a search reads every tenant. Without --tenant, any tenant's key can be meant.
+		order := search.findOrder(ctx, k)
+		if err := search.run(ctx, len(order) == 0 || c.Tenant == ""); err != nil {
 			return err
 		}
 		if decided && !search.elsewhere { // The search also finds the key whose history was just printed.
 			search.matches = slices.DeleteFunc(search.matches, func(r onced.Record) bool { return r.Key == search.exact.Key && r.Scope == search.exact.Scope })
 		}
-		order := search.findOrder(ctx, k)
 		switch {
 		case len(order) == 0:
 		case len(search.matches) == 0 && !decided:

@@ -59,6 +59,21 @@ func listReadable(ctx context.Context, k cli.KeyClient, r *onced.ListRequest) (o
 	return page, err
 }
 
+// eachPage calls use with all pages of a list, until one of them fails. See listReadable.
+func eachPage(ctx context.Context, k cli.KeyClient, r onced.ListRequest, use func([]onced.Record) error) error {
+	r.Limit = onced.MaxListLimit
+	for {
+		page, err := listReadable(ctx, k, &r)
+		if err == nil {
+			err = use(page.Records)
+		}
+		if err != nil || page.NextCursor == "" {
+			return err
+		}
+		r.Cursor = page.NextCursor
+	}
+}
+
 // listOperations prints the records that have the label and the account of the flags. r has the other filters.
 func (c *keysList) listOperations(a *cli.App, parsed *kong.Context, r onced.ListRequest) (err error) {
 	if c.Label != "" {

@@ -49,7 +49,7 @@ type report struct {
 	start, end               onced.Instant // of --covers
 
 	rows      []*reportRow
-	byID      map[string][]*reportRow // in lowercase
+	byID      map[string]*candidates // by the ID of the rows, in lowercase
 	selected  []onced.Record
 	named     map[onced.ID]bool // the records that a row may mean, unless that row has failed
 	routes    map[string]bool   // the service and the route of the records that the successful rows name
@@ -67,7 +67,7 @@ func (c *keysResolve) newReport(a *cli.App, selected []onced.Record) *report {
 	c.responses = map[onced.ID]*onced.Response{}
 	return &report{
 		keysResolve: c, app: a, selected: selected,
-		byID: map[string][]*reportRow{}, named: map[onced.ID]bool{}, routes: map[string]bool{}, counts: map[string]int{},
+		byID: map[string]*candidates{}, named: map[onced.ID]bool{}, routes: map[string]bool{}, counts: map[string]int{},
 		failedIDs: map[string]bool{}, declined: map[onced.ID]bool{},
 	}
 }
@@ -115,6 +115,7 @@ func (c *keysResolve) resolveReport(a *cli.App, k cli.KeyClient, request onced.R
 	if err := p.findRemaining(k); err != nil {
 		return cli.Refuse(fmt.Errorf("--remaining: %w; nothing was changed", err))
 	}
+	p.rows, p.byID, p.selected = nil, nil, nil // The table of the keys needs their memory.
 	ask := cli.ConfirmFlags{DryRun: c.DryRun, Yes: c.Yes}
 	if ok, err := ask.Confirm(a, &c.ClusterFlags, p.describe(), "complete the keys"); !ok {
 		return err
@@ -152,14 +153,39 @@ func (p *report) summary() string {
 
 // reportRow is a row whose operation has succeeded, or may have.
 type reportRow struct {
-	importer.ReportRow
-	id       string                    // the cells of --by
-	response *onced.Response           // nil unless it has succeeded
-	records  map[onced.ID]onced.Record // that it may mean
+	*candidates
+	line     int
+	isMargin bool            // see importer.ReportRow
+	cells    string          // the result of describeRow
+	id       string          // the cells of --by
+	response *onced.Response // nil unless it has succeeded
 }
 
-// describe returns the cells that the command has read, so that the operator can recognize the payment.
-func (row *reportRow) describe() (text string) {
+// candidates has the records that the rows with one ID may mean. These rows share it.
+type candidates struct {
+	records []candidate
+
+	// The first successful row sets the other fields.
+	hasSuccess bool
+	chosen     []*candidate // the selected ones
+	ambiguity  string       // why no row can tell its record, or ""
+}
+
+// candidate is what the command keeps of a record. Whole records would not fit, because a report can name millions.
+type candidate struct {
+	onced.ID
+	token                  onced.Token
+	state                  onced.State
+	declined               bool
+	isDated                bool // its times are those of its operation, and it is comparable
+	createdAt, completedAt onced.Instant
+	service, route         string
+	guards                 []onced.Guard
+	ids                    []string // as they are spelled in the record
+}
+
+// describeRow returns the cells that the command has read, so that the operator can recognize the payment.
+func describeRow(row importer.ReportRow) (text string) {
 	for _, column := range slices.Sorted(maps.Keys(row.Cells)) {
 		text += fmt.Sprintf(" %s=%.80q", column, row.Cells[column])
 	}
@@ -241,34 +267,34 @@ func (p *report) readRows(template *onced.Response) (err error) {
 // addRows keeps the rows that have not failed. needed has the columns of the template.
 func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, needed []string) (err error) {
 	for _, source := range rows {
-		row := &reportRow{ReportRow: source, id: p.match.cells(source), records: map[onced.ID]onced.Record{}}
+		row := &reportRow{line: source.Line, cells: describeRow(source), id: p.match.cells(source)}
 		succeeded := p.succeeded != nil && p.succeeded.fitting(source) == len(p.succeeded)
 		failed := p.failed.fitting(source) > 0
 		id := strings.ToLower(row.id)
-		row.Margin = row.Margin && !succeeded
+		row.isMargin = source.Margin && !succeeded
 		succeeded = succeeded || p.succeeded == nil // --succeeded all
 		switch {
-		case row.Margin:
+		case row.isMargin:
 			p.counts["rows are titles or totals"]++
 		case succeeded && failed:
-			return fmt.Errorf("line %d fits both --succeeded and --failed", row.Line)
+			return fmt.Errorf("line %d fits both --succeeded and --failed", row.line)
 		case failed:
 			p.counts["rows have failed"]++
 			p.failedIDs[id] = true
 			continue
-		case succeeded && slices.ContainsFunc(needed, func(column string) bool { return row.Cells[column] == "" }):
-			return fmt.Errorf("line %d lacks one of %q for its response", row.Line, needed)
+		case succeeded && slices.ContainsFunc(needed, func(column string) bool { return source.Cells[column] == "" }):
+			return fmt.Errorf("line %d lacks one of %q for its response", row.line, needed)
 		case succeeded:
 			p.counts["rows have succeeded"]++
-			row.response, err = fillResponse(template, func(column string) string { return row.Cells[column] })
+			row.response, err = fillResponse(template, func(column string) string { return source.Cells[column] })
 			if err != nil {
-				return fmt.Errorf("line %d: %w", row.Line, err)
+				return fmt.Errorf("line %d: %w", row.line, err)
 			}
 		default:
 			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", strings.ReplaceAll(p.succeeded.cells(source), "\n", ", "))]++
 		}
-		p.rows = append(p.rows, row)
-		p.byID[id] = append(p.byID[id], row)
+		row.candidates = cmp.Or(p.byID[id], new(candidates))
+		p.rows, p.byID[id] = append(p.rows, row), row.candidates
 	}
 	if p.counts["rows have succeeded"] == 0 {
 		return fmt.Errorf("no row fits --succeeded; the file has these:\n%.300s", cmp.Or(p.summary(), "none"))
@@ -331,32 +357,36 @@ func (p *report) findRecords(k cli.KeyClient) error {
 	bar, read := terminal.NewBar(p.app.Stderr), 0
 	bar.Begin("comparing", "keys")
 	defer bar.Finish()
-	request := onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit}
-	for more := true; more; more = request.Cursor != "" {
-		page, err := listReadable(p.app.Ctx, k, &request)
-		if err != nil {
-			return err
-		}
-		p.compare(page.Records)
-		request.Cursor = page.NextCursor
-		read += len(page.Records)
+	return eachPage(p.app.Ctx, k, onced.ListRequest{AllTenants: true}, func(records []onced.Record) error {
+		p.compare(records)
+		read += len(records)
 		bar.Show(0, terminal.Thousands(read)+" keys") // The total is not known.
-	}
-	return nil
+		return nil
+	})
 }
 
 // compare adds records to the rows that may mean them, even in another letter case or as a number.
 func (p *report) compare(records []onced.Record) {
 	for _, r := range records {
-		for _, id := range append(p.ids(r, onced.LabelValue), p.ids(r, asNumber)...) {
+		spelled := p.ids(r, onced.LabelValue)
+		for _, id := range slices.Concat(spelled, p.ids(r, asNumber)) {
 			id = strings.ToLower(id)
 			if p.failedIDs[id] {
 				p.declined[r.ID] = true
 			}
-			for _, row := range p.byID[id] {
-				row.records[r.ID] = r
-				p.named[r.ID] = true
+			c := p.byID[id]
+			if c == nil {
+				continue
 			}
+			if n := len(c.records); n == 0 || c.records[n-1].ID != r.ID { // A record can have the same ID twice.
+				c.records = append(c.records, candidate{
+					ID: r.ID, token: r.Token, state: r.State, declined: r.Declined, service: r.Service, route: r.Route,
+					createdAt: r.CreatedAt, completedAt: r.CompletedAt, guards: slices.Clone(r.Subject.Guards()), ids: spelled,
+					// If a lookup or an operator has completed the key, its operation can be older than the record.
+					isDated: p.isComparable(r) && r.Attempts == nil,
+				})
+			}
+			p.named[r.ID] = true
 		}
 		if !p.named[r.ID] && p.mustList(r) {
 			p.unlisted = append(p.unlisted, r.ID)
@@ -421,14 +451,14 @@ func (p *report) assignRows() {
 		selected[r.Token] = true
 	}
 	for _, row := range p.rows {
-		if len(row.records) == 0 && !row.Margin {
+		if len(row.records) == 0 && !row.isMargin {
 			p.counts["rows are unmatched"]++
 			p.unmatched++
-			fmt.Fprintf(p.app.Stderr, "line %d matches no key:%s\n", row.Line, row.describe())
+			fmt.Fprintf(p.app.Stderr, "line %d matches no key:%s\n", row.line, row.cells)
 		} else if problem := p.assign(row, selected); problem != "" {
 			p.counts["rows are ambiguous"]++
 			p.ambiguous++
-			fmt.Fprintf(p.app.Stderr, "line %d: %.80q %s\n", row.Line, row.id, problem)
+			fmt.Fprintf(p.app.Stderr, "line %d: %.80q %s\n", row.line, row.id, problem)
 		}
 	}
 	p.happened = slices.DeleteFunc(slices.Clone(p.selected), func(r onced.Record) bool { return p.responses[r.ID] == nil })
@@ -440,18 +470,15 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 	if row.response == nil {
 		return ""
 	}
-	for _, r := range row.records {
-		p.routes[r.Service+r.Route] = true
-		if !selected[r.Token] {
-			p.counts["keys of successful rows are not selected, and stay "+r.State.String()]++
-			continue
-		}
-		for _, other := range row.records {
-			if p.competes(r, other) {
-				return "is ambiguous; add a --by, or first settle this key: " + keyCommand("get", r.ID, "")
-			}
-		}
-		if !slices.Contains(p.ids(r, onced.LabelValue), row.id) {
+	if !row.hasSuccess {
+		row.hasSuccess = true
+		row.ambiguity = p.choose(row.candidates, selected)
+	}
+	if row.ambiguity != "" {
+		return row.ambiguity
+	}
+	for _, r := range row.chosen {
+		if !slices.Contains(r.ids, row.id) {
 			return fmt.Sprintf("is spelled differently in the key %q", r.Key)
 		}
 		if earlier, ok := p.responses[r.ID]; ok && !earlier.Equal(row.response) {
@@ -463,20 +490,34 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 	return ""
 }
 
+// choose finds the selected ones among the candidates of a successful row, or returns why they are ambiguous.
+func (p *report) choose(c *candidates, selected map[onced.Token]bool) string {
+	for i, r := range c.records {
+		p.routes[r.service+r.route] = true
+		switch {
+		case !selected[r.token]:
+			p.counts["keys of successful rows are not selected, and stay "+r.state.String()]++
+		case slices.ContainsFunc(c.records, func(other candidate) bool { return p.competes(r, other) }):
+			return "is ambiguous; add a --by, or first settle this key: " + keyCommand("get", r.ID, "")
+		default:
+			c.chosen = append(c.chosen, &c.records[i])
+		}
+	}
+	return ""
+}
+
 // competes reports whether a successful row that fits the selected record r can belong to the other record instead.
-func (p *report) competes(r, other onced.Record) bool {
+func (p *report) competes(r, other candidate) bool {
 	switch {
-	case other.ID == r.ID, other.Declined:
+	case other.ID == r.ID, other.declined:
 		return false
 	case other.Key == r.Key: // With --scope, the operator has said which operation the report is about.
-		return inScope(other, p.Scope)
+		return inScope(onced.Record{ID: other.ID}, p.Scope)
 	}
 	// Another route can ship or refund the same order. If it pays that order too, the two share a guard.
-	sharesGuard := slices.ContainsFunc(r.Subject.Guards(), func(g onced.Guard) bool {
-		return slices.Contains(other.Subject.Guards(), g)
-	})
+	sharesGuard := slices.ContainsFunc(r.guards, func(g onced.Guard) bool { return slices.Contains(other.guards, g) })
 	anyRoute := p.Route == "" && p.Group == (groupFlag{})
-	return sharesGuard || anyRoute || other.Route == r.Route
+	return sharesGuard || anyRoute || other.route == r.route
 }
 
 // This part finds out for which time a report proves that an operation without a row did not run. That time lies between
@@ -532,19 +573,20 @@ func (p *report) mustList(r onced.Record) bool {
 
 // datedRows returns the successful rows whose time is known.
 func (p *report) datedRows() (dated []datedRow) {
+	seen := map[*candidates]bool{}
 	for _, row := range p.rows {
-		if row.response == nil {
+		if row.response == nil || seen[row.candidates] {
 			continue
 		}
+		seen[row.candidates] = true
 		// A row that names an order can belong to any key of that order.
 		began, ended := never, onced.Instant(0)
 		for _, r := range row.records {
-			began = min(began, r.CreatedAt)
-			ended = max(ended, cmp.Or(r.CompletedAt, never))
+			began = min(began, r.createdAt)
+			ended = max(ended, cmp.Or(r.completedAt, never))
 		}
 		for _, r := range row.records {
-			// If a lookup or an operator has completed the key, its operation can be older than the record.
-			if p.isComparable(r) && r.Attempts == nil {
+			if r.isDated {
 				dated = append(dated, datedRow{r.ID, began, ended})
 			}
 		}

@@ -339,3 +339,24 @@ func TestLateCharge(t *testing.T) {
 		}
 	}
 }
+
+// TestRowsWithOneIDShareTheirRecords has as many rows as keys, all for the same order. No row settles or frees any of them.
+func TestRowsWithOneIDShareTheirRecords(t *testing.T) {
+	allocations := func(count int) float64 {
+		var records []onced.Record
+		for i := range count {
+			records = append(records, unknownKey(onced.Token(i+1), onced.Key(fmt.Sprint(i)), "A"))
+		}
+		return testing.AllocsPerRun(1, func() {
+			c := reportCommand()
+			c.By = []string{"ref={order}"}
+			got := decide(t, c, strings.Repeat("A,paid,1 ", count), records)
+			if want := fmt.Sprint("[] [] [] ambiguous rows: ", count); !strings.HasPrefix(got, want) {
+				t.Errorf("got %.200s, want %s", got, want)
+			}
+		})
+	}
+	if few, many := allocations(50), allocations(500); many > 15*few {
+		t.Errorf("ten times the input takes %.0f times the allocations", many/few)
+	}
+}

@@ -343,21 +343,16 @@ func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (fo
 // markNamed sets the Operation of records from a file, from which a filter can have removed it.
 func markNamed(ctx context.Context, k cli.KeyClient, records []onced.Record) error {
 	named := map[onced.Token]*onced.Progress{}
-	r := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
-	for more := true; more; more = r.Cursor != "" {
-		page, err := listReadable(ctx, k, &r)
-		if err != nil {
-			return err
-		}
-		for _, record := range page.Records {
+	err := eachPage(ctx, k, onced.ListRequest{AllTenants: true, State: onced.StateUnknown}, func(page []onced.Record) error {
+		for _, record := range page {
 			named[record.Token] = record.Operation
 		}
-		r.Cursor = page.NextCursor
-	}
+		return nil
+	})
 	for i := range records {
 		records[i].Operation = named[records[i].Token]
 	}
-	return nil
+	return err
 }
 
 func (c *keysResolve) selects(r onced.Record, now time.Time) bool {

@@ -63,14 +63,16 @@ func (s *keySearch) scope() *string {
 }
 
 // run searches the tenant and scope of the command and, if they have no match, everything that the token can read.
-func (s *keySearch) run(ctx context.Context) error {
+// Without allTenants, it stays in the command's tenant.
+func (s *keySearch) run(ctx context.Context, allTenants bool) error {
 	if cli.IsMarker(s.Scope) {
 		return nil
 	}
 	err := s.find(ctx, s.scope(), false)
 	if s.elsewhere = err == nil && len(s.matches) == 0; s.elsewhere {
 		hashedScope := s.hashedScope
-		if err = s.find(ctx, nil, !s.flags.Limits(s.app).OneTenant); cli.HasStatus(err, http.StatusForbidden) { // The token has only one tenant.
+		err = s.find(ctx, nil, allTenants && !s.flags.Limits(s.app).OneTenant)
+		if cli.HasStatus(err, http.StatusForbidden) { // The token has only one tenant.
 			err = s.find(ctx, nil, false)
 		}
 		if s.scope() != nil {
@@ -184,7 +186,7 @@ func (s *keySearch) refuseGuess(ctx context.Context, k cli.KeyClient, keep func(
 			return missing
 		}
 	}
-	if err := s.run(ctx); err != nil {
+	if err := s.run(ctx, true); err != nil {
 		return err
 	}
 	s.matches = slices.DeleteFunc(s.matches, func(r onced.Record) bool { return r.State == onced.StateAbsent })
