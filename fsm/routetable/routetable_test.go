@@ -444,3 +444,23 @@ func TestRefusedRouteWaitsForAnOperator(t *testing.T) {
 		}
 	}
 }
+
+// TestComparingRoutesAllocatesNothing matters because each claim of a starting gateway is compared with all routes.
+func TestComparingRoutesAllocatesNothing(t *testing.T) {
+	claim := with(route("", "account"), routelist.SettingOncePer, "order")
+	other := with(route("", "account"), routelist.SettingOncePer, "invoice")
+	allocations := func(count int) float64 {
+		l := routelist.RouteList{Routes: slices.Repeat([]routelist.RouteState{{Route: other.Route}}, count)}
+		return testing.AllocsPerRun(10, func() {
+			if err := l.CheckMove(claim.Route); err != nil {
+				t.Fatal(err)
+			}
+			for i := range l.Routes {
+				claim.OnlyAddsGuards(&l.Routes[i].Route)
+			}
+		})
+	}
+	if one, many := allocations(1), allocations(100); many > 2*one {
+		t.Errorf("100 routes take %v allocations, and one takes %v", many, one)
+	}
+}

@@ -104,8 +104,8 @@ func (s *Settings) setAuthorize(p *Policy, text string) (err error) {
 }
 
 func (p *Policy) sharesGuardWith(other *Policy) bool {
-	return slices.ContainsFunc(p.guards(), func(g guardOption) bool {
-		return slices.ContainsFunc(other.guards(), func(o guardOption) bool { return g.Name == o.Name })
+	return slices.ContainsFunc(p.guards, func(g guardOption) bool {
+		return slices.ContainsFunc(other.guards, func(o guardOption) bool { return g.Name == o.Name })
 	})
 }
 

@@ -44,6 +44,7 @@ type subjectRules struct {
 	labels              []label     // sorted by name
 	oncePer, oneAtATime onced.Guard // with their names
 	pays                paymentRules
+	guards              []guardOption // those that are set; each route is compared with all others, so this must be cheap
 }
 
 // label is an entry of the option labels.
@@ -89,8 +90,8 @@ type guardOption struct {
 	sources []label // of its value
 }
 
-// guards returns the guards that are set.
-func (p *Policy) guards() (all []guardOption) {
+// listGuards returns the guards that are set.
+func (p *Policy) listGuards() (all []guardOption) {
 	if l := p.label(p.oncePer.Label); l != nil {
 		all = append(all, guardOption{routelist.SettingOncePer, p.oncePer, []label{*l}})
 	}
@@ -121,9 +122,10 @@ func (p *Policy) setSubject(r *Route) (err error) {
 	if err := p.setPays(r.Pays); err != nil {
 		return optionErr(routelist.SettingPays, err)
 	}
+	p.guards = p.listGuards()
 	if p.IsGuarded() && p.KeyOptional() && !p.HasPays() {
 		return optionErr("key", fmt.Errorf("a request without a key would escape %s: expected key: required; "+
-			"mode: observe counts such requests without refusing them", p.guards()[0].option))
+			"mode: observe counts such requests without refusing them", p.guards[0].option))
 	}
 	return nil
 }
@@ -220,7 +222,7 @@ func (p *pattern) guardName() string {
 
 // checkGuards compares the guards of a new route with the account option and with the routes before it.
 func (s *Settings) checkGuards(p *Policy) error {
-	for _, g := range p.guards() {
+	for _, g := range p.guards {
 		if s.Account.key != nil && !g.AcrossAccounts {
 			return optionErr(g.option, fmt.Errorf("with account: %s, a new login is a new account, which would escape the guard; "+
 				"if no two customers can have the same value of %s, write %s: {label: %[2]s, across_accounts: true}; "+
@@ -235,7 +237,7 @@ func (s *Settings) checkGuards(p *Policy) error {
 		if slices.Contains(earlier.exceptions, p) {
 			first, second = p, earlier
 		}
-		for _, g := range second.guards() {
+		for _, g := range second.guards {
 			if first.bypasses(second, g) {
 				return optionErr("match", fmt.Errorf("the route %q takes some requests of %q, which would escape its %s: "+
 					"give both routes the guard under the same name, or change their matches or their order", first.Match, second.Match, g.option))
@@ -264,8 +266,8 @@ func (s *Settings) checkKeyless(p *Policy) error {
 
 // checkSharedNames returns an error if a guard of p has the name of one in routes[i], but would not see all of its operations.
 func (p *Policy) checkSharedNames(other *Policy, i int) error {
-	for _, g := range p.guards() {
-		for _, o := range other.guards() {
+	for _, g := range p.guards {
+		for _, o := range other.guards {
 			readAlike := func(a, b label) bool { return a.Kind != b.Kind || a.integer == b.integer }
 			if g.Name == o.Name && len(g.sources) == len(o.sources) && !slices.EqualFunc(g.sources, o.sources, readAlike) {
 				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) also has the guard %q, but only one of the two reads 007 as 7: "+

@@ -105,3 +105,29 @@ func TestGuardsInTheIdentity(t *testing.T) {
 		}
 	}
 }
+
+// TestPairsOfRoutesAllocateNothing matters because a start and a reload compare all pairs.
+func TestPairsOfRoutesAllocateNothing(t *testing.T) {
+	allocations := func(count int) float64 {
+		var text strings.Builder
+		for i := range count {
+			fmt.Fprintf(&text, `{match: 'POST /%d/{order}', labels: {order: "path:order"}, once_per: order},`, i)
+		}
+		return testing.AllocsPerRun(1, func() {
+			s, err := compileText("single", text.String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, p := range s.Policies {
+				for _, other := range s.Policies {
+					if p.Overlaps(other.Match) != (p == other) {
+						t.Fatalf("%s and %s overlap: %t", p.Match, other.Match, p != other)
+					}
+				}
+			}
+		})
+	}
+	if few, many := allocations(30), allocations(300); many > 15*few {
+		t.Errorf("ten times the routes take %.0f times the allocations", many/few)
+	}
+}

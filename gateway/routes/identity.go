@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/onced/onced"
@@ -41,7 +42,7 @@ func (s *Settings) Describe(p *Policy, service string) routelist.Route {
 	if slices.Sort(exceptions); len(exceptions) > 0 {
 		settings = append(settings, setting("overlapping routes", strings.Join(exceptions, ", ")))
 	}
-	for _, g := range p.guards() {
+	for _, g := range p.guards {
 		settings = append(settings, setting(g.option, p.describeGuard(g)))
 	}
 	return routelist.Route{
@@ -74,9 +75,20 @@ func (p *Policy) LookupDigest() string {
 
 // Overlaps reports whether a request can match both the route and the match option of another one.
 func (p *Policy) Overlaps(match string) bool {
-	other, err := parsePattern(match)
-	return err == nil && p.pattern.overlaps(&other)
+	other, ok := parsedPatterns.Load(match)
+	if !ok {
+		parsed, err := parsePattern(match)
+		if err != nil {
+			return false
+		}
+		other = &parsed
+		parsedPatterns.Store(match, other)
+	}
+	return p.pattern.overlaps(other.(*pattern))
 }
+
+// parsedPatterns has a *pattern for each argument of Overlaps, because a start and a reload compare all pairs of routes.
+var parsedPatterns sync.Map
 
 // setIdentity describes the options of the route itself, by their effect. The other options must be compiled.
 func (p *Policy) setIdentity(f Fingerprint) {

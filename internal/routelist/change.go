@@ -62,7 +62,7 @@ func (r *Route) ChangesOnlyGuards(old *Route) bool {
 
 // OnlyAddsGuards reports whether r has the settings of old, and more guards.
 func (r *Route) OnlyAddsGuards(old *Route) bool {
-	return r.ChangesOnlyGuards(old) && !r.DropsGuard(old)
+	return !r.DropsGuard(old) && r.ChangesOnlyGuards(old)
 }
 
 // EscapesGuard reports whether a new key can run with the settings of r although a guard of old would refuse it. No lookup

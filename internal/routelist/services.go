@@ -29,10 +29,11 @@ func (l RouteList) Of(service string) RouteList {
 // CheckMove refuses the first claim of a gateway that seems to have live keys in another service, because it has the same name
 // or the same digest there. Someone has probably given it the wrong token.
 func (l *RouteList) CheckMove(r Route) error {
-	isLive := false
-	for _, s := range l.Routes {
+	isLive, digest := false, onced.LocalTenant(r.Digest())
+	for i := range l.Routes {
+		s := &l.Routes[i]
 		switch {
-		case s.Service != r.Service || !r.Named() && onced.LocalTenant(s.ID) != onced.LocalTenant(r.Digest()):
+		case s.Service != r.Service || !r.Named() && onced.LocalTenant(s.ID) != digest:
 		case s.Private == r.Private:
 			return nil
 		default:
