@@ -151,7 +151,8 @@ func TestScansOfLargeResponses(t *testing.T) {
 	}
 
 	step("list", func() {
-		wantEnding(t, s.command("keys", "list", "--tenant=acme", "--all", "--limit=1000"), terminal.Thousands(keys+1)+" records")
+		list := s.command("keys", "list", "--tenant=acme", "--all", "--limit=1000")
+		wantEnding(t, list, terminal.Thousands(keys+1)+" records")
 	})
 	step("report", func() {
 		report := fmt.Sprintf("ref,status,id\n%s,paid,1\n%s,paid,2\n", listedID(keys-1).Key, listedID(keys).Key)

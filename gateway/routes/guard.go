@@ -44,7 +44,7 @@ type subjectRules struct {
 	labels              []label     // sorted by name
 	oncePer, oneAtATime onced.Guard // with their names
 	pays                paymentRules
-	guards              []guardOption // those that are set; each route is compared with all others, so this must be cheap
+	guards              []guardOption // those that are set; stored because all pairs of routes are compared
 }
 
 // label is an entry of the option labels.

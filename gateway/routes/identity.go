@@ -87,7 +87,7 @@ func (p *Policy) Overlaps(match string) bool {
 	return p.pattern.overlaps(other.(*pattern))
 }
 
-// parsedPatterns has a *pattern for each argument of Overlaps, because a start and a reload compare all pairs of routes.
+// parsedPatterns has a *pattern for each argument of Overlaps, because all pairs of routes are compared.
 var parsedPatterns sync.Map
 
 // setIdentity describes the options of the route itself, by their effect. The other options must be compiled.

@@ -117,7 +117,8 @@ func (k *Calls) fill(ctx context.Context, q store.ListQuery, now int64, maxPages
 			size += row.Row.Size()
 		}
 		q.After, q.Limit = page.Next, q.Limit-len(page.Rows)
-		hasDigest := q.MatchID != nil && len(records) >= len(k.table.Services(q.Service)) // One record of a service has it.
+		// Only one record of each service can have the digest.
+		hasDigest := q.MatchID != nil && len(records) >= len(k.table.Services(q.Service))
 		switch {
 		case !page.More, hasDigest:
 			return onced.ListResult{Records: records}, true, nil

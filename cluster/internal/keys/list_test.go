@@ -11,8 +11,8 @@ import (
 	"github.com/onced/onced/internal/admin"
 )
 
-// importKeys stores keys of the tenant ann, with a label, a body, and a checkpoint of these sizes. A key with a checkpoint
-// is unknown.
+// importKeys stores keys of the tenant ann with a label, and with a body and a checkpoint of these sizes.
+// A key with a checkpoint is unknown.
 func (c *serviceCluster) importKeys(count, body, checkpoint int) {
 	for i := range count {
 		item := admin.Item{
@@ -98,11 +98,12 @@ func TestOnlyLongScansWaitForATurn(t *testing.T) {
 		ends = append(ends, end)
 	}
 
-	if page, err := c.calls.List(soon(), onced.ListRequest{Tenant: "ann", Limit: 2}); err != nil || len(page.Records) != 2 {
+	page, err := c.calls.List(soon(), onced.ListRequest{Tenant: "ann", Limit: 2})
+	if err != nil || len(page.Records) != 2 {
 		t.Errorf("a short list has %d records, %v", len(page.Records), err)
 	}
 	// On a slow machine, the time can be over after the first page. That page is not the last one.
-	page, err := c.calls.List(soon(), onced.ListRequest{Tenant: "ann"})
+	page, err = c.calls.List(soon(), onced.ListRequest{Tenant: "ann"})
 	if onced.CodeOf(err) != onced.CodeUnavailable && page.NextCursor == "" {
 		t.Errorf("a long list has %d records, %v", len(page.Records), err)
 	}

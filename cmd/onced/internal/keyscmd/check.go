@@ -87,7 +87,11 @@ func (c *keysCheck) find(ctx context.Context, k cli.KeyClient) (found []onced.Re
 func (c *keysCheck) listPaid(ctx context.Context, k cli.KeyClient, r onced.ListRequest) (paid []onced.Record, _ error) {
 	r.AllTenants = c.Tenant == ""
 	err := eachPage(ctx, k, r, func(records []onced.Record) error {
-		paid = append(paid, slices.DeleteFunc(records, func(r onced.Record) bool { return r.OrderStatus != onced.OrderPaid })...)
+		for _, record := range records {
+			if record.OrderStatus == onced.OrderPaid {
+				paid = append(paid, record)
+			}
+		}
 		return nil
 	})
 	return paid, err

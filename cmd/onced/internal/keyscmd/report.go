@@ -171,7 +171,7 @@ type candidates struct {
 	ambiguity  string       // why no row can tell its record, or ""
 }
 
-// candidate is what the command keeps of a record. Whole records would not fit, because a report can name millions.
+// candidate is what the command keeps of a record. A whole one is three times as large.
 type candidate struct {
 	onced.ID
 	token                  onced.Token
@@ -380,8 +380,9 @@ func (p *report) compare(records []onced.Record) {
 			}
 			if n := len(c.records); n == 0 || c.records[n-1].ID != r.ID { // A record can have the same ID twice.
 				c.records = append(c.records, candidate{
-					ID: r.ID, token: r.Token, state: r.State, declined: r.Declined, service: r.Service, route: r.Route,
-					createdAt: r.CreatedAt, completedAt: r.CompletedAt, guards: slices.Clone(r.Subject.Guards()), ids: spelled,
+					ID: r.ID, token: r.Token, state: r.State, declined: r.Declined,
+					createdAt: r.CreatedAt, completedAt: r.CompletedAt, service: r.Service, route: r.Route,
+					guards: slices.Clone(r.Subject.Guards()), ids: spelled,
 					// If a lookup or an operator has completed the key, its operation can be older than the record.
 					isDated: p.isComparable(r) && r.Attempts == nil,
 				})

@@ -340,7 +340,7 @@ func TestLateCharge(t *testing.T) {
 	}
 }
 
-// TestRowsWithOneIDShareTheirRecords has as many rows as keys, all for the same order. No row settles or frees any of them.
+// TestRowsWithOneIDShareTheirRecords has as many rows as keys, all for the same order.
 func TestRowsWithOneIDShareTheirRecords(t *testing.T) {
 	allocations := func(count int) float64 {
 		var records []onced.Record

@@ -343,7 +343,8 @@ func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (fo
 // markNamed sets the Operation of records from a file, from which a filter can have removed it.
 func markNamed(ctx context.Context, k cli.KeyClient, records []onced.Record) error {
 	named := map[onced.Token]*onced.Progress{}
-	err := eachPage(ctx, k, onced.ListRequest{AllTenants: true, State: onced.StateUnknown}, func(page []onced.Record) error {
+	unknown := onced.ListRequest{AllTenants: true, State: onced.StateUnknown}
+	err := eachPage(ctx, k, unknown, func(page []onced.Record) error {
 		for _, record := range page {
 			named[record.Token] = record.Operation
 		}
