@@ -72,6 +72,7 @@ type ListPage struct {
 	Rows []ListRow
 	Next onced.ID // the After of the next page, if More is set; otherwise zero
 	More bool     // there may be more records, even if this page is empty
+	Read int      // the bytes of the rows that were read, including those that do not match
 }
 
 // TakeTurn waits until few other callers hold pages in memory, and returns the function that ends the turn. A call
@@ -150,13 +151,13 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 
 	page.Next = q.After
 	ok := iter.First()
-	for work, size := 0, 0; ok; work++ {
+	for work := 0; ok; work++ {
 		id, err := decodeValueID(iter.Key()[len(space):])
 		if err != nil {
 			return page, err
 		}
 		if stored.InService(id.Tenant, q.Service) { // Another service is skipped in one step.
-			if len(page.Rows) >= q.Limit || work >= q.Work || size >= pageBytes {
+			if len(page.Rows) >= q.Limit || work >= q.Work || page.Read >= pageBytes {
 				page.More = true
 				return page, nil
 			}
@@ -175,7 +176,7 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 			return page, err
 		}
 		if row != nil {
-			size += row.Size() + len(row.Response)
+			page.Read += row.Size() + len(row.Response)
 		}
 		selected := row != nil && (!q.Unconfirmed || row.IsUnconfirmed())
 		if selected && (q.Match == nil || q.Match(row)) {
@@ -183,7 +184,8 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 		}
 		ok = iter.Next()
 	}
-	return ListPage{Rows: page.Rows}, iter.Error()
+	page.Next = onced.ID{}
+	return page, iter.Error()
 }
 
 func (q ListQuery) matchesAccount(tenant string) bool {

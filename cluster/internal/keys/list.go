@@ -93,16 +93,19 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 	return result, nil
 }
 
-// maxListBytes ends a list of records that have long histories or inputs. Responses do not count, because gateways
-// expect all of a few notes in one list, however large those are.
-const maxListBytes = 2 << 20
+// A list ends with a cursor at either of these limits. They are far apart, because gateways expect all of a few notes
+// in one list, however large their responses are.
+const (
+	maxListBytes = 2 << 20  // of its rows without their responses, which limits the memory
+	maxListRead  = 64 << 20 // of all rows that it has read, so that it ends before its caller gives up
+)
 
 // fill reads pages of the table until the list is full, or its time is over. If that takes more than maxPages, it
 // returns nothing.
 func (k *Calls) fill(ctx context.Context, q store.ListQuery, now int64, maxPages int) (
 	_ onced.ListResult, isFull bool, _ error,
 ) {
-	records, size := []onced.Record{}, 0
+	records, size, read := []onced.Record{}, 0, 0
 	for range maxPages {
 		page, err := k.table.List(q)
 		if err != nil {
@@ -116,13 +119,14 @@ func (k *Calls) fill(ctx context.Context, q store.ListQuery, now int64, maxPages
 			records = append(records, record)
 			size += row.Row.Size()
 		}
+		read += page.Read
 		q.After, q.Limit = page.Next, q.Limit-len(page.Rows)
 		// Only one record of each service can have the digest.
 		hasDigest := q.MatchID != nil && len(records) >= len(k.table.Services(q.Service))
 		switch {
 		case !page.More, hasDigest:
 			return onced.ListResult{Records: records}, true, nil
-		case q.Limit == 0, size >= maxListBytes, ctx.Err() != nil:
+		case q.Limit == 0, size >= maxListBytes, read >= maxListRead, ctx.Err() != nil:
 			return onced.ListResult{Records: records, NextCursor: encodeCursor(page.Next)}, true, nil
 		}
 	}

@@ -43,11 +43,19 @@ func (c *serviceCluster) pageSizes(limit int) (sizes []int) {
 	return sizes
 }
 
-// TestLargeResponsesDoNotShortenAList matters because gateways read only the first page of their notes.
-func TestLargeResponsesDoNotShortenAList(t *testing.T) {
+// TestFewLargeResponsesDoNotShortenAList matters because gateways read only the first page of their notes.
+func TestFewLargeResponsesDoNotShortenAList(t *testing.T) {
 	c := newServiceCluster(t)
 	c.importKeys(12, 600_000, 0)
 	if got := fmt.Sprint(c.pageSizes(7)); got != "[7 5]" {
+		t.Errorf("the pages have %s records", got)
+	}
+}
+
+func TestListEndsAfterItHasReadMuch(t *testing.T) {
+	c := newServiceCluster(t)
+	c.importKeys(66, 1<<20, 0)
+	if got := fmt.Sprint(c.pageSizes(0)); got != "[64 2]" {
 		t.Errorf("the pages have %s records", got)
 	}
 }
