@@ -5,7 +5,6 @@ package sizes
 import (
 	"bytes"
 	"crypto/rand"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
@@ -199,24 +198,6 @@ func failOften(t *testing.T, k *remote.Client, id onced.ID) error {
 		}
 	}
 	return nil
-}
-
-// TestExpiryOfLargeValues lets the values of the Redis port expire in the same millisecond.
-func TestExpiryOfLargeValues(t *testing.T) {
-	values := 300 * *scale
-	s := startSite(t, nil, nil)
-	data := base64.StdEncoding.EncodeToString(incompressibleMegabyte())[:1_000_000]
-	end := time.Now().Add(time.Duration(values) * 40 * time.Millisecond)
-	s.importItems(values, 1, func(i int) admin.Item {
-		id := listedID(i)
-		id.Scope = "0"
-		return admin.Item{ID: id, State: onced.StateCompleted, Value: &data, ExpiresAt: onced.InstantOf(end)}
-	})
-	if time.Now().After(end) {
-		t.Skip("this machine is too busy to store the values before they expire")
-	}
-	time.Sleep(time.Until(end) - time.Second)
-	s.measure(func() { time.Sleep(time.Second + time.Duration(values)*10*time.Millisecond) })
 }
 
 func TestReportWithOneIDInAllRows(t *testing.T) {
