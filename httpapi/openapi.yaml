@@ -381,7 +381,7 @@ paths:
         - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. An unused key that has attempts is listed as `absent`. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
-        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
+        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The most records in a page. Only an empty `next_cursor` marks the last one.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page. A cursor that onced did not issue fails with `400`., schema: {type: string}}
       responses:
         '200':

@@ -16,7 +16,9 @@ func (c *call) tell(ctx context.Context, h *admin.KeyHistory, withDecisions bool
 			h.Decisions[i].Who, h.Decisions[i].Reason = "", ""
 		}
 	}
-	reported := c.clusterStatus(ctx).Reported
+	status := c.Cluster.Status(ctx)
+	sumReports(&status)
+	reported := status.Reported
 	if route := h.Record.Route; route != "" {
 		h.Observing = slices.Contains(reported.Observing, route)
 		h.Observed = slices.ContainsFunc(reported.Observed, func(o reports.ObservedCount) bool { return o.Route == route })

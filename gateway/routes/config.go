@@ -20,7 +20,7 @@ type Config struct {
 	// Where the gateway finds the [account](authorize.md) of a request: `header:NAME`, `jwt:CLAIM`, `cookie:NAME`,
 	// `authorization`, `authorize:header:NAME`, `authorize:body:POINTER`, or `single`. Required.
 	Tenant string `yaml:"account"`
-	// The list of [routes](#options-of-a-route). The first one that matches a request applies. Default: none.
+	// The list of up to 1,000 [routes](#options-of-a-route). The first one that matches a request applies. Default: none.
 	Routes []Route `yaml:"routes"`
 	// A name for your service, the same on all its gateways. With a name, onced [notices changed settings](changes.md)
 	// even after a restart. Default: none.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -152,6 +153,20 @@ func TestCertificateOptions(t *testing.T) {
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got error %v, want %q", options, err, want)
 		}
+	}
+}
+
+func TestNumberOfRoutes(t *testing.T) {
+	c := Config{Upstream: "http://h", Tenant: "single"}
+	for i := range 1000 {
+		c.Routes = append(c.Routes, Route{Match: "POST /" + strconv.Itoa(i)})
+	}
+	if err := c.Validate(); err != nil {
+		t.Fatal(err)
+	}
+	c.Routes = append(c.Routes, Route{Match: "POST /last"})
+	if err := c.Validate(); err == nil || !strings.Contains(err.Error(), "routes: there are 1001; expected at most 1000") {
+		t.Errorf("got error %v", err)
 	}
 }
 

@@ -60,6 +60,9 @@ type BlobSettings struct {
 	Timeout time.Duration
 }
 
+// maxRoutes limits the time of a start, at which the gateway and the cluster compare all pairs of routes.
+const maxRoutes = 1000
+
 // Compile validates a configuration and applies the defaults. secret is the key for fingerprints and accounts.
 // [ErrorPath] returns which option an error is about.
 func Compile(config Config, secret []byte) (*Settings, error) {
@@ -89,6 +92,9 @@ func Compile(config Config, secret []byte) (*Settings, error) {
 	s.HeaderTimeout = c.duration("header_timeout", config.HeaderTimeout, 10*time.Second, 100*time.Millisecond, time.Hour)
 	s.BodyTimeout = c.duration("body_timeout", config.BodyTimeout, 10*time.Second, 100*time.Millisecond, time.Hour)
 	s.BodyRate = c.size("min_body_rate", config.MinBodyRate, defaultBodyRate, maxRequest)
+	if n := len(config.Routes); n > maxRoutes {
+		c.check("routes", fmt.Errorf("there are %d; expected at most %d, so combine some with placeholders", n, maxRoutes))
+	}
 	if c.err != nil {
 		return nil, &optionError{prefix: "gateway: ", err: c.err}
 	}

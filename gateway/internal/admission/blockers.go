@@ -28,6 +28,7 @@ func (a *Admission) lookUpBlockers(refusal error, first bool) (Blockers, error) 
 
 // blockers returns the records in a state that share a guard with the request.
 func (a *Admission) blockers(ctx context.Context, state onced.State) (all []onced.Record, err error) {
+	seen := map[onced.ID]bool{}
 	for _, g := range slices.Compact(a.Request.WithDefaults().Subject.Guards()) {
 		list := onced.ListRequest{Tenant: a.Request.Tenant, State: state}
 		if g.AcrossAccounts {
@@ -38,7 +39,8 @@ func (a *Admission) blockers(ctx context.Context, state onced.State) (all []once
 			return nil, err
 		}
 		for _, rec := range found {
-			if !slices.ContainsFunc(all, func(r onced.Record) bool { return r.ID == rec.ID }) {
+			if !seen[rec.ID] {
+				seen[rec.ID] = true
 				all = append(all, rec)
 			}
 		}
