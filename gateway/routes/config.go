@@ -66,7 +66,7 @@ type Config struct {
 	// 1 hour. `0s` turns the detection off. Default: `1m`.
 	DetectWindow Duration `yaml:"detect_window"`
 	// The memory for the bodies of all requests in flight. One account can use half of it, or all of it with `account:
-	// single`. Default: `256MiB`, or [less](cluster.md#size-the-machines) on a small machine.
+	// single`. On a small machine, the default is [lower](performance.md#memory). Default: `256MiB`.
 	MaxBodyMemory Size `yaml:"max_body_memory"`
 	// How long a client can take to send the URL and the headers, which can have 64 KiB. (Your service's response headers
 	// can have 256 KiB.) A change requires a restart. Default: `10s`.

@@ -197,7 +197,7 @@ func (c *Client) sendAlone(r *http.Request, needsHTTP2 bool, ready func() error)
 		return nil, err
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols { // the body of a 101 is the connection itself
-		discardOnClose(connection.network, false)
+		keepOnClose(connection.network)
 	} else {
 		resp.Body = onlyBody{resp.Body, cc, connection.network}
 	}
@@ -217,7 +217,7 @@ type onlyBody struct {
 func (b onlyBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
-		discardOnClose(b.network, false)
+		keepOnClose(b.network)
 		b.conn.Close()
 	}
 	return n, err
@@ -234,7 +234,10 @@ func sendPooled(transport *http.Transport, r *http.Request, ready func() error) 
 		d        delivery
 		notReady error
 	)
-	ctx, cancel := context.WithCancel(r.Context()) // the body needs ctx, which ends with the request's context
+	ctx, cancel := r.Context(), func() {}
+	if ready != nil {
+		ctx, cancel = context.WithCancel(ctx) // the body needs ctx, which ends with the request's context
+	}
 	trace := &httptrace.ClientTrace{WroteHeaders: d.wroteHeaders, PutIdleConn: d.idle, GotConn: func(info httptrace.GotConnInfo) {
 		http1, _ = info.Conn.(*conn)
 		if ready != nil && notReady == nil {
@@ -259,7 +262,7 @@ func sendPooled(transport *http.Transport, r *http.Request, ready func() error) 
 		return nil, err
 	}
 	if http1 != nil && resp.StatusCode == http.StatusSwitchingProtocols {
-		discardOnClose(http1.socket.Conn, false)
+		keepOnClose(http1.socket.Conn)
 	}
 	http1.complete(resp)
 	return resp, nil

@@ -24,6 +24,7 @@ type conn struct {
 
 	mu       sync.Mutex
 	requests int    // sent on this connection
+	isIdle   bool   // the last request has its complete response
 	sniffing bool   // Read copies to head until the head is complete
 	head     []byte // of the response, as far as it has arrived
 }
@@ -60,27 +61,24 @@ type dialed struct {
 	http1   *conn    // nil if the connection uses HTTP/2
 }
 
-// connect opens a network connection that discards unsent data when it closes. Callers can change this with
-// discardOnClose.
+// connect opens a network connection that discards unsent data when it is closed or this process ends, unless keepOnClose
+// is called. By default, the operating system keeps trying to send the data, for minutes if necessary. A request that the
+// gateway has given up on could then arrive after a lookup has found that the operation never happened.
 func (c *Client) connect(ctx context.Context, network, address string) (net.Conn, error) {
 	raw, err := c.dial(ctx, network, address)
-	discardOnClose(raw, true)
+	setLinger(raw, 0)
 	if d, ok := ctx.Value(dialedKey{}).(*dialed); ok {
 		d.network = raw
 	}
 	return raw, err
 }
 
-// discardOnClose sets whether the operating system discards unsent data when the connection is closed or this process
-// ends. By default, it keeps trying to send the data, for minutes if necessary. A request that the gateway has given up
-// on could then arrive after a lookup has found that the operation never happened.
-func discardOnClose(c net.Conn, discard bool) {
-	linger := -1 // the default
-	if discard {
-		linger = 0
-	}
+// keepOnClose lets a connection from connect end normally.
+func keepOnClose(c net.Conn) { setLinger(c, -1) }
+
+func setLinger(c net.Conn, seconds int) {
 	if tcp, ok := c.(interface{ SetLinger(seconds int) error }); ok {
-		tcp.SetLinger(linger) // fails only if the connection is closed
+		tcp.SetLinger(seconds) // fails only if the connection is closed
 	}
 }
 
@@ -173,8 +171,7 @@ func (c *conn) begin() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.requests++
-	c.sniffing, c.head = true, nil
-	discardOnClose(c.socket.Conn, true)
+	c.isIdle, c.sniffing, c.head = false, true, nil
 	return c.requests
 }
 
@@ -184,8 +181,18 @@ func (c *conn) end(request int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.requests == request {
-		discardOnClose(c.socket.Conn, false)
+		c.isIdle = true
 	}
+}
+
+// Close implements net.Conn. It discards unsent data unless the connection is idle.
+func (c *conn) Close() error {
+	c.mu.Lock()
+	if c.isIdle {
+		keepOnClose(c.socket.Conn)
+	}
+	c.mu.Unlock()
+	return c.Conn.Close()
 }
 
 // complete adds what the connection has recorded to a response. It does nothing on a nil conn.
@@ -250,9 +257,9 @@ func (d *delivery) start(http1 *conn) {
 	}
 }
 
-// idle is a hook for httptrace. net/http calls it when a connection can be used for the next request.
-func (d *delivery) idle(err error) {
-	if err == nil && d.conn != nil {
+// idle is a hook for httptrace. net/http calls it after a complete response, with an error if its pool is full.
+func (d *delivery) idle(error) {
+	if d.conn != nil {
 		d.conn.end(d.request)
 	}
 }

@@ -1,8 +1,11 @@
 package wire
 
 import (
+	"bytes"
+	"encoding/base64"
 	"encoding/json/jsontext"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/onced/onced"
@@ -225,6 +228,7 @@ func EncodeReserveResult(r onced.ReserveResult, form BodyForm) []byte {
 // response is clearly a reservation, a replay, or a question.
 func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) {
 	var b reserveResult
+	data, body := cutReplayedBody(data)
 	if err := decodeResponse(data, &b); err != nil {
 		return onced.ReserveResult{}, err
 	}
@@ -237,6 +241,9 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 			Token: onced.Token(r.Token), Owner: r.Owner, Attempt: r.Attempt, Lease: time.Duration(r.Lease),
 			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt, Steps: r.Steps, WouldRefuse: r.WouldRefuse}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
+		if body != nil {
+			b.Replay.Response.BodyBase64 = body
+		}
 		response, err := b.Replay.Response.response()
 		record := onced.Record{ID: id, State: onced.StateCompleted, Response: response,
 			CompletedAt: b.Replay.CompletedAt, ExpiresAt: b.Replay.ExpiresAt}
@@ -246,6 +253,24 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 		return onced.ReserveResult{Replayed: true, Record: record}, err
 	}
 	return onced.ReserveResult{}, errors.New("the response is neither a reservation nor a replay")
+}
+
+// cutReplayedBody returns a replay with an empty body_base64, and the decoded body. That saves the JSON decoder a pass over
+// a long string. For any other response, it returns data and nil.
+func cutReplayedBody(data []byte) (rest, body []byte) {
+	const member = `"body_base64":"` // In a string, its quotes would be escaped.
+	head, tail, _ := bytes.Cut(data, []byte(member))
+	end := bytes.IndexByte(tail, '"')
+	// In a reservation, the member could belong to a checkpoint. A replay has no such JSON, and this comes before any.
+	isReplay := bytes.Contains(head[:min(len(head), 40)], []byte(`"outcome":"replayed"`))
+	if end < 0 || !isReplay {
+		return data, nil
+	}
+	body, err := base64.StdEncoding.AppendDecode(nil, tail[:end])
+	if err != nil {
+		return data, nil
+	}
+	return slices.Concat(head, []byte(member), tail[end:]), body
 }
 
 type renewResult struct {

@@ -93,10 +93,16 @@ func TestDecodedResults(t *testing.T) {
 	reserved := onced.ReserveResult{Repeated: true, Record: onced.Record{ID: id, State: onced.StateInProgress, Attempt: 3, Token: 9, Owner: "o",
 		Lease: time.Second, LeaseExpiresAt: at, Checkpoint: []byte(`[1,2]`)}}
 	replayed := onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, CompletedAt: at, ExpiresAt: at + 1, Response: completed.Response}}
-	for _, want := range []onced.ReserveResult{reserved, replayed} {
-		got, err := DecodeReserveResult(EncodeReserveResult(want, TextBody), id)
-		if diff := cmp.Diff(want, got); err != nil || diff != "" {
-			t.Errorf("%v\n%s", err, diff)
+	const lookAlike = `{"outcome":"replayed","body_base64":"aGk="}`
+	tricky, trickyReplay := reserved, replayed
+	tricky.Record.Checkpoint = []byte(lookAlike)
+	trickyReplay.Record.Response = &onced.Response{Status: 200, Headers: []onced.Header{{Name: "A", Value: lookAlike}}, Body: []byte(lookAlike)}
+	for _, want := range []onced.ReserveResult{reserved, replayed, tricky, trickyReplay} {
+		for _, form := range []BodyForm{TextBody, Base64Body} {
+			got, err := DecodeReserveResult(EncodeReserveResult(want, form), id)
+			if diff := cmp.Diff(want, got); err != nil || diff != "" {
+				t.Errorf("%v\n%s", err, diff)
+			}
 		}
 	}
 	unknown := onced.Record{ID: id, State: onced.StateUnknown, Fingerprint: "f", Attempt: 1, Token: 6, Owner: "o", CreatedAt: at, LeaseExpiresAt: at + 30_000, ReportedUnknownAt: at + 7}
