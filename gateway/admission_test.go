@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -245,9 +246,16 @@ func TestMaxBodyMemory(t *testing.T) {
 	// A response is stored even if it exceeds the limit.
 	u.responses["slow"] <- "HTTP/1.1 200 OK\r\nContent-Length: 50000\r\n\r\n" + strings.Repeat("y", 50_000)
 	gw.read(slow).expect(t, 200, "")
+	awaitRelease := func() { // A handler can continue for a moment after the client has received the response.
+		for m.count("bodies") != 0 {
+			runtime.Gosched()
+		}
+	}
+	awaitRelease()
 	gw.send(charge("slow", body)).expect(t, 200, "").replayed(t, "true")
+	awaitRelease()
 	gw.send(charge("new", body)).expect(t, 201, "")
-	drain(t, gw.g) // a handler can continue for a moment after the client has received the response
+	drain(t, gw.g)
 	if m.count("bodies") != 0 || m.maxBodies < 50_600 || m.count("max_body_memory POST /charge") != 2 {
 		t.Fatalf("the meter says %v, at most %d", m, m.maxBodies)
 	}

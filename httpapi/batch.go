@@ -172,7 +172,7 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 			break
 		}
 		status, outcome = reserveStatus(result)
-		body = b.encodeReserved(result)
+		body = wire.EncodeReserveResult(result, b.replayForm(wire.Base64Body))
 		if result.Replayed && b.replays.Add(int64(len(body))) > b.limits.replays {
 			err = onced.Problemf(onced.CodeUnavailable, "the stored responses in this batch exceed %d bytes; reserve this key in another call", b.limits.replays)
 		} else {

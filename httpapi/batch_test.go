@@ -37,22 +37,25 @@ func batchOf(operations ...string) string {
 	return `{"operations":[` + strings.Join(operations, ",") + `]}`
 }
 
-// TestReplayInBase64 verifies that only a caller that asks for it gets a text in base64.
-func TestReplayInBase64(t *testing.T) {
+// TestBinaryReplay verifies that only a caller that asks for it gets another form than text.
+func TestBinaryReplay(t *testing.T) {
 	l := newLife(t)
 	l.call("POST", "/v1/keys/done/reserve", `{"fingerprint":"f"}`, 201, nil)
 	l.call("POST", "/v1/keys/done/complete", `{"token":1,"response":{"status":201,"body":"hi"}}`, 200, nil)
-	for path, body := range map[string]string{
-		"/v1/keys/done/reserve": `{"fingerprint":"f"}`,
-		"/v1/batch":             batchOf(`{"op":"reserve","key":"done","fingerprint":"f"}`),
+	const reserve, text = "/v1/keys/done/reserve", `"body":"hi"`
+	bodies := map[string]string{reserve: `{"fingerprint":"f"}`, batchPath: batchOf(`{"op":"reserve","key":"done","fingerprint":"f"}`)}
+	for _, c := range []struct{ path, form, wantType, want string }{
+		{reserve, "", "application/json", text},
+		{reserve, "text", "application/json", text},
+		{reserve, "binary", "application/octet-stream", "}\x00hi"},
+		{batchPath, "", "application/json", text},
+		{batchPath, "binary", "application/json", `"body_base64":"aGk="`},
 	} {
-		for form, want := range map[string]string{"": `"body":"hi"`, "other": `"body":"hi"`, "base64": `"body_base64":"aGk="`} {
-			w, r := httptest.NewRecorder(), httptest.NewRequest("POST", path, strings.NewReader(body))
-			r.Header.Set("Onced-Body", form)
-			l.handler.ServeHTTP(w, r)
-			if !strings.Contains(w.Body.String(), want) {
-				t.Errorf("%s with %q: got %s, want %s", path, form, w.Body, want)
-			}
+		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", c.path, strings.NewReader(bodies[c.path]))
+		r.Header.Set("Onced-Body", c.form)
+		l.handler.ServeHTTP(w, r)
+		if !strings.Contains(w.Body.String(), c.want) || w.Header().Get("Content-Type") != c.wantType {
+			t.Errorf("%+v: got %v %q", c, w.Header(), w.Body)
 		}
 	}
 }

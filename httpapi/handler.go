@@ -186,7 +186,10 @@ func sendJSON(w http.ResponseWriter, status int, body []byte) {
 
 func startJSON(w http.ResponseWriter, status, length int) {
 	h := w.Header()
-	h["Content-Type"], h["Cache-Control"], h["Content-Length"] = jsonType, noStore, []string{strconv.Itoa(length)}
+	if h["Content-Type"] == nil {
+		h["Content-Type"] = jsonType
+	}
+	h["Cache-Control"], h["Content-Length"] = noStore, []string{strconv.Itoa(length)}
 	w.WriteHeader(status)
 }
 

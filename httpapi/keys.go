@@ -46,7 +46,11 @@ func (c *call) reserve() error {
 	}
 	c.auditRead("reserve", c.id, result.Record)
 	status, outcome := reserveStatus(result)
-	c.reply(status, outcome, c.encodeReserved(result))
+	form := c.replayForm(wire.BinaryBody)
+	if result.Replayed && form == wire.BinaryBody {
+		c.w.Header().Set("Content-Type", "application/octet-stream")
+	}
+	c.reply(status, outcome, wire.EncodeReserveResult(result, form))
 	return nil
 }
 
@@ -97,8 +101,12 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 
 var errOrderRole = onced.Problemf(onced.CodeForbidden, `"pays" requires a token with the role gateway, because an order spans all accounts`)
 
-func (c *call) encodeReserved(r onced.ReserveResult) []byte {
-	return wire.EncodeReserveResult(r, wire.BodyForm(c.r.Header.Get(wire.BodyHeader)))
+// replayForm returns binary if the caller accepts another form of a replayed body than text.
+func (c *call) replayForm(binary wire.BodyForm) wire.BodyForm {
+	if c.r.Header.Get(wire.BodyHeader) == string(wire.BinaryBody) {
+		return binary
+	}
+	return wire.TextBody
 }
 
 func reserveStatus(r onced.ReserveResult) (status int, outcome string) {

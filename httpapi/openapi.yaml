@@ -1293,9 +1293,11 @@ components:
     bodyForm:
       name: Onced-Body
       in: header
-      description: With `base64`, the replays of a reserve or a batch have `body_base64`, which is faster for a large body.
+      description: |
+        `binary` makes large replays faster. The JSON of a replay can then have `attached_bytes`, and a zero byte and that many bytes
+        of the stored body follow it. In a batch, a replay has `body_base64` instead.
       schema: {type: string}
-      example: base64
+      example: text
     requestID:
       name: X-Request-Id
       in: header

@@ -193,7 +193,7 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	hr.GetBody = nil // prevents net/http from sending the request again
 	if body != nil {
 		hr.Header.Set("Content-Type", "application/json")
-		hr.Header.Set(wire.BodyHeader, string(wire.Base64Body))
+		hr.Header.Set(wire.BodyHeader, string(wire.BinaryBody))
 	}
 	if token := *c.token.Load(); token != "" {
 		hr.Header.Set("Authorization", "Bearer "+token)

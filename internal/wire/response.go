@@ -43,7 +43,9 @@ const (
 	TextBody BodyForm = ""
 	// Base64Body is several times faster to write and to read than a string with escapes, and its length is predictable.
 	Base64Body BodyForm = "base64"
-	// BodyHeader has the form that a caller wants for replays. A node of 1.3.0 ignores it.
+	// BinaryBody follows the JSON of a replay, which has its length. Base64 would take a third of a large replay's time.
+	BinaryBody BodyForm = "binary"
+	// BodyHeader has BinaryBody if the caller accepts that form, and Base64Body in a batch. A node of 1.3.0 ignores it.
 	BodyHeader = "Onced-Body"
 )
 
@@ -57,7 +59,7 @@ func newResponse(r *onced.Response, form BodyForm) *responseBody {
 	}
 	switch {
 	case r.BodyOmitted:
-	case len(r.Body) == 0, form != Base64Body && utf8.Valid(r.Body):
+	case len(r.Body) == 0, form == TextBody && utf8.Valid(r.Body):
 		text := string(r.Body)
 		b.Body = &text
 	default:

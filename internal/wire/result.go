@@ -2,7 +2,6 @@ package wire
 
 import (
 	"bytes"
-	"encoding/base64"
 	"encoding/json/jsontext"
 	"errors"
 	"slices"
@@ -195,7 +194,8 @@ type reservation struct {
 type replay struct {
 	Response    *responseBody `json:"response"`
 	CompletedAt onced.Instant `json:"completed_at"`
-	ExpiresAt   onced.Instant `json:"expires_at,omitzero"` // not for a step of an unfinished operation
+	ExpiresAt   onced.Instant `json:"expires_at,omitzero"`     // not for a step of an unfinished operation
+	Attached    int           `json:"attached_bytes,omitzero"` // see BinaryBody
 }
 
 // replayResult encodes a replay. It has the owner, so that a caller can compare tags without a read, which needs a majority.
@@ -206,6 +206,9 @@ type replayResult struct {
 	Owner    string `json:"owner,omitzero"`
 }
 
+// endOfJSON precedes an attached body. JSON cannot contain it.
+var endOfJSON = []byte{0}
+
 // EncodeReserveResult returns the response to a reserve call.
 func EncodeReserveResult(r onced.ReserveResult, form BodyForm) []byte {
 	record := r.Record
@@ -213,10 +216,16 @@ func EncodeReserveResult(r onced.ReserveResult, form BodyForm) []byte {
 		return encode(reserveResult{Outcome: "lookup", Question: new(newQuestion(*r.Question))})
 	}
 	if r.Replayed {
-		return encode(replayResult{
+		b := replayResult{
 			Outcome: "replayed", Replayed: true, Owner: record.Owner,
-			Replay: replay{newResponse(record.Response, form), record.CompletedAt, record.ExpiresAt},
-		})
+			Replay: replay{newResponse(record.Response, form), record.CompletedAt, record.ExpiresAt, 0},
+		}
+		if response := b.Replay.Response; form == BinaryBody && response != nil {
+			attached := response.BodyBase64
+			response.BodyBase64, b.Replay.Attached = nil, len(attached)
+			return slices.Concat(encode(b), endOfJSON, attached)
+		}
+		return encode(b)
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{
 		r.Repeated, string(record.Key), token(record.Token), record.Owner, record.Attempt, duration(record.Lease),
@@ -228,7 +237,7 @@ func EncodeReserveResult(r onced.ReserveResult, form BodyForm) []byte {
 // response is clearly a reservation, a replay, or a question.
 func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) {
 	var b reserveResult
-	data, body := cutReplayedBody(data)
+	data, attached, _ := bytes.Cut(data, endOfJSON)
 	if err := decodeResponse(data, &b); err != nil {
 		return onced.ReserveResult{}, err
 	}
@@ -241,8 +250,11 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 			Token: onced.Token(r.Token), Owner: r.Owner, Attempt: r.Attempt, Lease: time.Duration(r.Lease),
 			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt, Steps: r.Steps, WouldRefuse: r.WouldRefuse}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
-		if body != nil {
-			b.Replay.Response.BodyBase64 = body
+		if len(attached) != b.Replay.Attached {
+			return onced.ReserveResult{}, errors.New("the body of the replay is incomplete")
+		}
+		if len(attached) > 0 {
+			b.Replay.Response.BodyBase64 = attached
 		}
 		response, err := b.Replay.Response.response()
 		record := onced.Record{ID: id, State: onced.StateCompleted, Response: response,
@@ -253,24 +265,6 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 		return onced.ReserveResult{Replayed: true, Record: record}, err
 	}
 	return onced.ReserveResult{}, errors.New("the response is neither a reservation nor a replay")
-}
-
-// cutReplayedBody returns a replay with an empty body_base64, and the decoded body. That saves the JSON decoder a pass over
-// a long string. For any other response, it returns data and nil.
-func cutReplayedBody(data []byte) (rest, body []byte) {
-	const member = `"body_base64":"` // In a string, its quotes would be escaped.
-	head, tail, _ := bytes.Cut(data, []byte(member))
-	end := bytes.IndexByte(tail, '"')
-	// In a reservation, the member could belong to a checkpoint. A replay has no such JSON, and this comes before any.
-	isReplay := bytes.Contains(head[:min(len(head), 40)], []byte(`"outcome":"replayed"`))
-	if end < 0 || !isReplay {
-		return data, nil
-	}
-	body, err := base64.StdEncoding.AppendDecode(nil, tail[:end])
-	if err != nil {
-		return data, nil
-	}
-	return slices.Concat(head, []byte(member), tail[end:]), body
 }
 
 type renewResult struct {

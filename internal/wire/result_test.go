@@ -93,12 +93,16 @@ func TestDecodedResults(t *testing.T) {
 	reserved := onced.ReserveResult{Repeated: true, Record: onced.Record{ID: id, State: onced.StateInProgress, Attempt: 3, Token: 9, Owner: "o",
 		Lease: time.Second, LeaseExpiresAt: at, Checkpoint: []byte(`[1,2]`)}}
 	replayed := onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, CompletedAt: at, ExpiresAt: at + 1, Response: completed.Response}}
-	const lookAlike = `{"outcome":"replayed","body_base64":"aGk="}`
-	tricky, trickyReplay := reserved, replayed
-	tricky.Record.Checkpoint = []byte(lookAlike)
-	trickyReplay.Record.Response = &onced.Response{Status: 200, Headers: []onced.Header{{Name: "A", Value: lookAlike}}, Body: []byte(lookAlike)}
-	for _, want := range []onced.ReserveResult{reserved, replayed, tricky, trickyReplay} {
-		for _, form := range []BodyForm{TextBody, Base64Body} {
+	binary := replayed
+	binary.Record.Response = &onced.Response{Status: 200, Body: []byte("\x00\xff\x00")}
+	whole := EncodeReserveResult(binary, BinaryBody)
+	for length := range whole {
+		if _, err := DecodeReserveResult(whole[:length], id); err == nil {
+			t.Errorf("%q is taken for a complete replay", whole[:length])
+		}
+	}
+	for _, want := range []onced.ReserveResult{reserved, replayed, binary} {
+		for _, form := range []BodyForm{TextBody, Base64Body, BinaryBody} {
 			got, err := DecodeReserveResult(EncodeReserveResult(want, form), id)
 			if diff := cmp.Diff(want, got); err != nil || diff != "" {
 				t.Errorf("%v\n%s", err, diff)
