@@ -120,7 +120,9 @@ func encodeInput[In any](input In) (text string, decoded In, err error) {
 	if err := findLoss(reflect.ValueOf(&input).Elem(), reflect.ValueOf(&decoded).Elem(), "input"); err != nil {
 		return "", decoded, err
 	}
-	if again, err := json.Marshal(&decoded); err != nil || !reflect.DeepEqual(exactValue(text), exactValue(string(again))) {
+	again, err := json.Marshal(&decoded)
+	isSame := string(again) == text || reflect.DeepEqual(exactValue(text), exactValue(string(again)))
+	if err != nil || !isSame {
 		return "", decoded, errors.New("the input changes when it is decoded from JSON, as a large integer in an interface does; use types that keep their values")
 	}
 	return text, decoded, nil

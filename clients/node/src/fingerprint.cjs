@@ -171,10 +171,10 @@ const jsonLiteral = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null
  * @returns {string | undefined}
  */
 function canonicalJSON(body, plain) {
-  const text = Buffer.from(body).toString('latin1')
+  const text = plain ? '' : Buffer.from(body).toString('latin1')
   // A digit and a comma become three bytes, and sorting needs room for a copy.
-  const out = Buffer.allocUnsafe(4 * text.length)
-  const mayNeedByteOrder = /[\xee\xef]/.test(text) // Only U+E000 to U+FFFF sort differently in UTF-16.
+  const out = Buffer.allocUnsafe(4 * body.length)
+  const mayNeedByteOrder = body.includes(0xee) || body.includes(0xef) // Only U+E000 to U+FFFF sort differently in UTF-16.
   let at = 0 // in body and text
   let end = 0 // of out
 
