@@ -26,7 +26,6 @@ import (
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/admin"
-	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/routelist"
@@ -179,9 +178,7 @@ func New(c Config, d Deps) (*Gateway, error) {
 	d.Logger = cmp.Or(d.Logger, slog.Default())
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, DefaultRequestTimeout)
 	g := &Gateway{Deps: d, upstream: upstream.NewClient(d.Dial), async: make(chan struct{}, cmp.Or(d.MaxAsync, DefaultMaxAsync))}
-	for _, b := range []*intake.Budget{&g.bodies, &g.results, &g.replays, &g.edited} {
-		b.Meter = d.Meter.BodyBytes
-	}
+	g.bodies.Meter, g.arrived.Meter = d.Meter.BodyBytes, d.Meter.BodyBytes
 	g.decoding = make(chan struct{}, 1)
 	g.closing, g.close = context.WithCancel(context.Background())
 	g.background, g.giveUp = context.WithCancel(context.Background())

@@ -278,7 +278,7 @@ func (o *operation) streamCall(ctx context.Context, resp *http.Response, source 
 		upload.Write(piece)
 	}
 	send(start)
-	o.holds.result.Release()
+	o.releaseResult()
 	if err := o.relay(source, timeout, send); err != nil {
 		return err
 	}

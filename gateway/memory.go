@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"io"
 	"net/http"
 
@@ -9,11 +8,12 @@ import (
 	"github.com/onced/onced/internal/intake"
 )
 
-// budgets limit the memory of the requests in flight. A request that holds one can wait only for a later one.
+// budgets limit the memory of the requests in flight. A request takes them in the order of the fields, which prevents deadlocks.
 type budgets struct {
 	bodies  intake.Budget // of requests, and the copies of event streams and observed bodies: max_body_memory
 	delayed intake.Budget // the requests that a breaker delays, whose bodies also count in bodies
-	results intake.Budget // the responses of running operations
+	arrived intake.Budget // the responses of running operations, as far as they have arrived
+	results intake.Budget // the whole length of those that do not fit there, so that some can always finish
 	replays intake.Budget // stored responses
 	edited  intake.Budget // replays that were decoded or changed
 	work    intake.Budget // decoding and comparing, which never wait for a client
@@ -34,13 +34,13 @@ func (g *Gateway) limitMemory(cfg *activeConfig) {
 	}
 	g.bodies.SetLimit(bodies, shared)
 	g.delayed.SetLimit(bodies/2, shared)
-	for _, b := range []*intake.Budget{&g.results, &g.replays, &g.edited, &g.work} {
+	for _, b := range []*intake.Budget{&g.arrived, &g.results, &g.replays, &g.edited, &g.work} {
 		b.SetLimit(g.Memory/16, shared)
 	}
 }
 
 // holds are what an operation has in the budgets until it ends.
-type holds struct{ body, result, replay intake.Hold }
+type holds struct{ body, arrived, result, replay intake.Hold }
 
 func (o *operation) newHold(b *intake.Budget) intake.Hold {
 	return intake.Hold{Budget: b, Tenant: o.id.Tenant}
@@ -91,8 +91,7 @@ func decodedSize(n int, codings string, limit int64) int64 {
 }
 
 // awaitResult waits for the memory for n bytes of the service's response. It cannot fail, because the response would
-// be lost. Meanwhile, the service's connection is not read, and the lease is renewed. The route's timeout must be
-// paused.
+// be lost. Meanwhile, the service's connection is not read, and the lease is renewed. The route's timeout must be paused.
 func (o *operation) awaitResult(n int64) {
 	o.holds.result = o.newHold(&o.g.results)
 	o.holds.result.Take(n)
@@ -100,21 +99,46 @@ func (o *operation) awaitResult(n int64) {
 
 // readResult reads the body of the service's response, but at most one byte more than max_response.
 func (o *operation) readResult(resp *http.Response, source io.Reader, timeout *timeout) ([]byte, error) {
-	size := o.policy.MaxResponse + 1
-	source = io.LimitReader(source, size)
-	body, err := io.ReadAll(io.LimitReader(source, intake.Small))
-	if err != nil || len(body) < intake.Small {
-		return body, err
-	}
+	limit := o.policy.MaxResponse + 1
+	counted := &countedResult{Reader: source, o: o, timeout: timeout, length: limit}
 	if resp.ContentLength >= 0 {
-		size = min(size, resp.ContentLength)
+		counted.length = min(limit, resp.ContentLength)
 	}
-	timeout.pause()
-	o.awaitResult(size)
-	timeout.resume()
-	body, err = io.ReadAll(io.MultiReader(bytes.NewReader(body), source))
-	o.holds.result.Set(len(body))
+	o.holds.arrived = o.newHold(&o.g.arrived)
+	body, err := io.ReadAll(io.LimitReader(counted, limit))
+	if o.holds.result.Bytes() > 0 {
+		o.holds.result.Set(len(body))
+		o.holds.arrived.Release()
+	}
 	return body, err
+}
+
+// countedResult counts a response while it arrives, so that a slow one takes no more memory from others than it uses.
+type countedResult struct {
+	io.Reader
+	o            *operation
+	timeout      *timeout
+	read, length int64 // length is the most that can be read
+}
+
+// Read implements io.Reader.
+func (r *countedResult) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	r.read += int64(n)
+	holds := &r.o.holds
+	isCounted := r.read <= intake.Small || holds.result.Bytes() > 0
+	if !isCounted && !holds.arrived.TryAdd(r.read-holds.arrived.Bytes()) {
+		r.timeout.pause()
+		r.o.awaitResult(r.length)
+		r.timeout.resume()
+	}
+	return n, err
+}
+
+// releaseResult frees the memory of the service's response.
+func (o *operation) releaseResult() {
+	o.holds.arrived.Release()
+	o.holds.result.Release()
 }
 
 // load is intake.Hold.Load for the operation's key, whose read can wait for the running operation.

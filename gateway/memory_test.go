@@ -20,6 +20,8 @@ func TestResponsesWaitForMemory(t *testing.T) {
 		route := Route{Match: "POST /charge", Timeout: "2s"}
 		gw := startGateway(t, u.upstream, Deps{Memory: 512 << 20}, route)
 		results, replays := intake.Hold{Budget: &gw.g.results}, intake.Hold{Budget: &gw.g.replays}
+		arrived := intake.Hold{Budget: &gw.g.arrived}
+		arrived.Set(64 << 20)
 		results.Set(64 << 20)
 		replays.Set(64 << 20)
 		gw.send(charge("small", "x")).expect(t, 201, "")
@@ -46,6 +48,25 @@ func TestResponsesWaitForMemory(t *testing.T) {
 		gw.send(charge("k", "x")).expect(t, 200, "").replayed(t, "true")
 		drain(t, gw.g)
 		if n := gw.g.results.Used() + gw.g.replays.Used(); n != 0 {
+			t.Errorf("%d bytes still count", n)
+		}
+	})
+}
+
+// TestResponseCountsAsItArrives verifies that a response of unknown length reserves nothing while there is room.
+func TestResponseCountsAsItArrives(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		u := startBlockingUpstream(t, "k")
+		gw := startGateway(t, u.upstream, Deps{Memory: 512 << 20}, Route{Match: "POST /charge"})
+		results := intake.Hold{Budget: &gw.g.results}
+		results.Set(64 << 20)
+		running := gw.dial(charge("k", "x"))
+		<-u.started
+		body := strings.Repeat("y", 200_000)
+		u.responses["k"] <- fmt.Sprintf("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(body), body)
+		gw.read(running).expect(t, 200, "")
+		drain(t, gw.g)
+		if n := gw.g.arrived.Used(); n != 0 {
 			t.Errorf("%d bytes still count", n)
 		}
 	})

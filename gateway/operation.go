@@ -163,7 +163,7 @@ func (o *operation) release() {
 	o.leave()
 	o.lock.Unlock(o.g.background, nil)
 	o.holds.body.Release()
-	o.holds.result.Release()
+	o.releaseResult()
 	o.holds.replay.Release()
 }
 

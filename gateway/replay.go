@@ -63,7 +63,7 @@ func (o *operation) sendNotKept(rec onced.Record) {
 // the contract requires.
 func (o *operation) sendReplay(rec onced.Record, h http.Header, body []byte) {
 	status := rec.Response.Status
-	o.client.yield(&o.holds.replay)
+	o.client.allowCut(&o.holds.replay)
 	if o.editsReplay(h) {
 		hold := o.newHold(&o.g.edited)
 		defer hold.Release()
@@ -78,7 +78,7 @@ func (o *operation) sendReplay(rec onced.Record, h http.Header, body []byte) {
 			body = o.readableMessage(h, body)
 		}
 		hold.Set(len(body))
-		o.client.yield(&hold)
+		o.client.allowCut(&hold)
 	}
 	o.observe(Replayed, status)
 	o.client.addCORS(h)
@@ -137,7 +137,7 @@ func (o *operation) replayBlob(rec onced.Record) bool {
 	o.observe(Replayed, rec.Response.Status)
 	o.client.addCORS(h)
 	o.client.mark(rec.Response.Status, h, true, rec.ExpiresAt)
-	o.client.yield(&o.holds.replay)
+	o.client.allowCut(&o.holds.replay)
 	o.client.start(rec.Response.Status, h, ref.Length)
 	if err := ref.Copy(body, o.client.write); err != nil && o.client.err == nil { // the blob has changed
 		o.reportBlob(rec, ref, err)

@@ -50,7 +50,7 @@ type responder struct {
 	started  bool
 	err      error        // the first error of a write; nothing more is written after it
 	detached bool         // the handler has returned
-	hold     *intake.Hold // see yield
+	hold     *intake.Hold // see allowCut
 }
 
 func newResponder(w http.ResponseWriter, r *http.Request, cfg *activeConfig, ct *contract.Contract) *responder {
@@ -124,8 +124,8 @@ func (c *responder) setHeader(h http.Header) {
 	}
 }
 
-// yield lets the response end early if its client stalls while other requests wait for the memory of hold.
-func (c *responder) yield(hold *intake.Hold) {
+// allowCut lets the response end early if its client stalls while other requests wait for the memory of hold.
+func (c *responder) allowCut(hold *intake.Hold) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hold = hold

@@ -265,8 +265,8 @@ func (o *operation) finish(r *response, body []byte, complete bool) {
 	case !o.withholds(r, e, result):
 		o.observe(endOutcome(r.outcome), r.status)
 		o.client.mark(r.status, r.header, false, result.Expires)
-		if e.Response != nil && !e.Response.BodyOmitted { // A retry can get it again.
-			o.client.yield(&o.holds.result)
+		if e.Response != nil && !e.Response.BodyOmitted && !result.Shortened { // A retry can get it again.
+			o.client.allowCut(&o.holds.result)
 		}
 		o.client.send(r.status, r.header, body)
 	}

@@ -34,7 +34,7 @@ func (o *operation) stream(ctx context.Context, resp *http.Response, timeout *ti
 	head := max(len(start)-pieceSize, 0)
 	o.client.write(start[:head])
 	last := slices.Clone(start[head:]) // not sent yet
-	o.holds.result.Release()
+	o.releaseResult()
 	send := func(piece []byte) {
 		o.client.write(last)
 		last = slices.Clone(piece)
@@ -100,7 +100,7 @@ func (c *eventCopy) send(piece []byte) {
 	case !c.whole:
 	case int64(len(c.data)+len(piece)) > c.o.policy.MaxResponse:
 		c.o.bodyHold().Add(-c.counted)
-		c.o.holds.result.Release()
+		c.o.releaseResult()
 		c.data, c.whole = nil, false
 	default:
 		c.count(int64(len(piece)))

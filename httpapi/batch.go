@@ -48,6 +48,7 @@ type batch struct {
 }
 
 func (c *call) batch() error {
+	c.received.Budget = &c.Memory.Results
 	data, err := c.limitedBody("batch", maxBatchBytes)
 	if err != nil {
 		return err

@@ -60,6 +60,19 @@ func TestBinaryReplay(t *testing.T) {
 	}
 }
 
+// TestCompleteHasItsOwnMemory verifies that large duplicates cannot take the memory of the complete that they wait for.
+func TestCompleteHasItsOwnMemory(t *testing.T) {
+	var memory intake.Node
+	memory.Requests.SetLimit(1<<20, false)
+	(&intake.Hold{Budget: &memory.Requests}).Set(2 << 20)
+	l := newLife(t)
+	c := config(fsmtest.NewKeeper(func() onced.Instant { return l.now }))
+	c.Memory = &memory
+	l.handler = New(c)
+	l.call("POST", "/v1/keys/k/reserve", `{"fingerprint":"f"}`, 201, nil)
+	l.call("POST", "/v1/keys/k/complete", `{"token":1,"response":{"status":201,"body":"`+strings.Repeat("a", 500_000)+`"}}`, 200, nil)
+}
+
 // TestBatch verifies that each operation has the result of the individual call.
 func TestBatch(t *testing.T) {
 	l := newLife(t)

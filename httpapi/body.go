@@ -25,6 +25,7 @@ func (c *call) limitedBody(name string, limit int64) ([]byte, error) {
 
 // responseBody reads the body of a call that stores a response.
 func (c *call) responseBody() ([]byte, error) {
+	c.received.Budget = &c.Memory.Results
 	limit := c.responseLimit()
 	return c.body(limit, func() error {
 		return onced.Problemf(onced.CodeResponseTooLarge, "the body exceeds %d bytes; "+tooLargeAdvice, limit, c.MaxResponseBytes)

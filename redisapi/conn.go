@@ -82,6 +82,7 @@ func newConn(s *Server, accepted net.Conn) *conn {
 	c.parser = parser{
 		r: bufio.NewReaderSize(c, inputBufferBytes), await: c.awaitCommand, anonymous: s.AuthRequired,
 		maxBytes: s.MaxValueBytes + maxKeysBytes,
+		watch:    func(read func() error) error { return c.received.Watch(read, c.SetReadDeadline) },
 	}
 	return c
 }
@@ -180,11 +181,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	// If the client is gone, its remaining input has also waited during the pause, so readAt must not advance.
 	gone := c.isGone(c.readAt)
-	var n int
-	err := c.received.Watch(func() (err error) {
-		n, err = c.Conn.Read(p)
-		return err
-	}, c.SetReadDeadline)
+	n, err := c.Conn.Read(p)
 	if !gone {
 		c.readAt = time.Now()
 	}
@@ -352,7 +349,7 @@ func (c *conn) run() {
 	}
 }
 
-// readValues executes the reads of the batch, and counts the memory for their replies. The first key stands for all.
+// readValues executes the reads of the batch, and counts the memory for their replies. Their size is remembered under the first key.
 func (c *conn) readValues() (redistable.ReadValuesResult, error) {
 	r := redistable.ReadValuesRequest{Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData}
 	if c.noData {

@@ -40,6 +40,8 @@ type parser struct {
 	// await gets the memory for a large command, when its size is known to be at least n. It returns errBusy if there
 	// is none.
 	await func(n int) error
+	// watch reads a piece of a large command, and ends that if the client stalls.
+	watch func(read func() error) error
 
 	// unfinished identifies the command that has arrived in part. It is 0 between two commands.
 	unfinished int
@@ -165,17 +167,32 @@ func (p *parser) argument(length int, large bool) error {
 	}
 	start := len(p.data)
 	for end := start + length; len(p.data) < end; {
-		filled := len(p.data)
-		if filled == cap(p.data) {
-			p.data = slices.Grow(p.data, min(end-filled, max(filled, 1<<10)))
+		var err error
+		if large {
+			err = p.watch(func() error { return p.readUpTo(min(end, len(p.data)+intake.Piece), end) })
+		} else {
+			err = p.readUpTo(end, end)
 		}
-		n, err := p.r.Read(p.data[filled:min(end, cap(p.data))])
-		p.data = p.data[:filled+n]
 		if err != nil {
 			return err
 		}
 	}
 	p.args = append(p.args, p.data[start:len(p.data):len(p.data)])
+	return nil
+}
+
+// readUpTo reads until data has that length. Its argument ends at end.
+func (p *parser) readUpTo(length, end int) error {
+	for filled := len(p.data); filled < length; filled = len(p.data) {
+		if filled == cap(p.data) {
+			p.data = slices.Grow(p.data, min(end-filled, max(filled, 1<<10)))
+		}
+		n, err := p.r.Read(p.data[filled:min(length, cap(p.data))])
+		p.data = p.data[:filled+n]
+		if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -14,7 +14,8 @@ import (
 
 func newTestParser(r io.Reader) *parser {
 	await := func(int) error { return nil }
-	return &parser{r: bufio.NewReaderSize(r, inputBufferBytes), maxBytes: defaultMaxValueBytes, await: await}
+	return &parser{r: bufio.NewReaderSize(r, inputBufferBytes), maxBytes: defaultMaxValueBytes, await: await,
+		watch: func(read func() error) error { return read() }}
 }
 
 func TestProtocolErrors(t *testing.T) {

@@ -2722,7 +2722,7 @@ function isJSONValue(value) {
  * @returns {boolean}
  */
 function isPlainJSON(value, isRequest, depth = 0) {
-  if (value instanceof Date) return isRequest && typeof value.toJSON() === 'string'
+  if (value instanceof Date) return isRequest && value.toJSON === Date.prototype.toJSON && !!value.toJSON()
   if (!isJSONValue(value)) return isRequest && value === undefined
   if (typeof value !== 'object' || !value) return true
   for (const part of Array.isArray(value) ? value : Object.values(value)) {
@@ -8873,4 +8873,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.825e66ead7d438c2')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.42bc623ecc26763e')] ??= module.exports

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -27,8 +28,10 @@ const (
 	pingInterval    = 30 * time.Second // on an HTTP/2 connection that receives nothing
 	pingTimeout     = 15 * time.Second
 	idleTimeout     = 30 * time.Second
+	// briefIdleTimeout is shorter than the time after which servers close an idle connection.
+	briefIdleTimeout = 500 * time.Millisecond
 	// idleConnsPerAddress is low, because an idle connection occupies a worker of some servers, such as Apache's prefork.
-	// A protected request needs another one.
+	// Protected requests must still find free workers.
 	idleConnsPerAddress = 64
 )
 
@@ -44,6 +47,7 @@ type Client struct {
 	negotiated *http.Transport // HTTP/1.1, or HTTP/2 if TLS negotiates it
 	http1      *http.Transport // only HTTP/1.1, whose connections can be upgraded
 	h2c        *http.Transport // HTTP/2 without TLS
+	brief      *http.Transport // like negotiated, for writes without a body, which would fail if the upstream closed their connection
 }
 
 // NewClient returns a Client that connects with dial, or over TCP if dial is nil.
@@ -62,6 +66,8 @@ func NewClient(dial DialFunc) *Client {
 	c.negotiated = c.transport(protocols(true, true, false), c.dialHTTP1, "h2", "http/1.1")
 	c.http1 = c.transport(protocols(true, false, false), c.dialHTTP1, "http/1.1")
 	c.h2c = c.transport(protocols(false, false, true), c.connect)
+	c.brief = c.transport(protocols(true, true, false), c.dialHTTP1, "h2", "http/1.1")
+	c.brief.IdleConnTimeout = briefIdleTimeout
 	c.SetRoots(nil)
 	return c
 }
@@ -88,7 +94,7 @@ func (c *Client) SetRoots(roots *x509.CertPool) {
 
 // CloseIdleConnections closes the connections that no request uses.
 func (c *Client) CloseIdleConnections() {
-	for _, t := range []*http.Transport{c.negotiated, c.http1, c.h2c} {
+	for _, t := range []*http.Transport{c.negotiated, c.http1, c.h2c, c.brief} {
 		t.CloseIdleConnections()
 	}
 }
@@ -108,10 +114,16 @@ var ErrNeedsHTTP2 = errors.New("gRPC requires HTTP/2: set the gateway's upstream
 
 // RoundTrip implements http.RoundTripper for requests that are not protected. It never repeats a write.
 func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
-	if isRepeatableWrite(r) {
+	isBareWrite := !isRead(r) && !sentOnce(r)
+	// Go's transport takes a key as the permission to repeat such a request.
+	hasKey := r.Header["Idempotency-Key"] != nil || r.Header["X-Idempotency-Key"] != nil
+	if isBareWrite && hasKey {
 		return c.sendAlone(r, false, nil)
 	}
 	transport, r := c.transportFor(r)
+	if isBareWrite && transport == c.negotiated {
+		transport = c.brief
+	}
 	return sendPooled(transport, r, nil)
 }
 
@@ -137,15 +149,8 @@ func sentOnce(r *http.Request) bool {
 	return r.Body != nil && r.Body != http.NoBody && r.GetBody == nil
 }
 
-// isRepeatableWrite reports whether r is a write that Go's transport would repeat after the upstream may have processed
-// it. The transport takes a key as the permission for that.
-func isRepeatableWrite(r *http.Request) bool {
-	switch r.Method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
-		return false
-	}
-	hasKey := r.Header["Idempotency-Key"] != nil || r.Header["X-Idempotency-Key"] != nil
-	return hasKey && !sentOnce(r)
+func isRead(r *http.Request) bool {
+	return slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}, r.Method)
 }
 
 // transportFor returns the transport for r, and r with a URL scheme that the transport accepts.

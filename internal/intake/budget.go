@@ -17,9 +17,9 @@ import (
 // This file limits the memory that a process holds for its callers.
 //
 // Each use of memory has its own Budget, so that slow readers of replays cannot take what a running operation needs. A
-// caller waits only while it has nothing in that Budget, so callers cannot wait for each other.
+// caller waits only while it has nothing in that Budget.
 
-// Small is the number of bytes that a caller gets from a full Budget. Its connection costs about as much.
+// Small is the size up to which a caller never waits. Its connection costs about as much.
 const Small = 16 << 10
 
 // ErrNoMemory is the problem for a caller that has waited in vain. The key may have been used, so it must not change.
@@ -289,7 +289,7 @@ func (h *Hold) Watch(move func() error, setDeadline func(time.Time) error) error
 	return err
 }
 
-// Write writes data to a client, and watches each Piece.
+// Write writes data to a client, and watches each Piece. h can be nil.
 func (h *Hold) Write(w io.Writer, data []byte, setDeadline func(time.Time) error) error {
 	for piece := range slices.Chunk(data, Piece) {
 		if err := h.Watch(func() error { _, err := w.Write(piece); return err }, setDeadline); err != nil {
@@ -333,7 +333,11 @@ func ResponseSize(r *onced.Response) (size int) {
 }
 
 // Node has the budgets that the API and the Redis port of a node share.
-type Node struct{ Requests, Replies Budget }
+type Node struct {
+	Requests Budget
+	Results  Budget // the requests that can store a response, for which other requests may be waiting
+	Replies  Budget
+}
 
 // These are the times for which their callers wait for memory.
 const (

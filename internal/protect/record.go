@@ -22,11 +22,12 @@ type Ending struct {
 // Result is the result of recording an Ending. The zero value means that the Ending was not recorded,
 // for example because another attempt is running.
 type Result struct {
-	Recorded bool
-	Expires  onced.Instant  // end of retention, if a response was stored
-	Other    *onced.Record  // the completed record of another attempt, whose response counts instead
-	Refusal  *onced.Problem // the state of the key, if it now belongs to another attempt
-	Stopped  bool           // the operation has a name or steps, and now waits for a person
+	Recorded  bool
+	Expires   onced.Instant  // end of retention, if a response was stored
+	Other     *onced.Record  // the completed record of another attempt, whose response counts instead
+	Refusal   *onced.Problem // the state of the key, if it now belongs to another attempt
+	Stopped   bool           // the operation has a name or steps, and now waits for a person
+	Shortened bool           // the cluster has refused the whole response
 }
 
 const (
@@ -48,6 +49,7 @@ func (o *Operation) Ending() Ending { return o.ending }
 // Record stores the ending and retries each call until the Keeper accepts or refuses it. If ctx ends first,
 // Record returns false and can be called again. The lease is renewed until Record returns true.
 func (o *Operation) Record(ctx context.Context) (Result, bool) {
+	whole := o.ending.Response
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		before, response := o.State, o.ending.Response
 		result, err := o.recordOnce(ctx)
@@ -55,6 +57,7 @@ func (o *Operation) Record(ctx context.Context) (Result, bool) {
 			o.StopRenewing()
 			result.Recorded = result.Recorded && !o.refused
 			result.Stopped = result.Stopped || o.stuck && o.Request.Operation == nil
+			result.Shortened = o.ending.Response != whole
 			return result, true
 		}
 		if o.State != before || o.ending.Response != response { // A shortened response needs no pause.

@@ -102,7 +102,7 @@ type answerBody struct {
 
 // EncodeAnswer returns the body of an answer call.
 func EncodeAnswer(r onced.AnswerRequest) []byte {
-	b := answerBody{token(r.Token), onced.AttemptUnknown, newResponse(r.Response, Base64Body), r.Reason, r.OrderStatus, r.Proof}
+	b := answerBody{token(r.Token), onced.AttemptUnknown, requestResponse(r.Response), r.Reason, r.OrderStatus, r.Proof}
 	switch {
 	case r.OrderStatus != "":
 		b.Outcome = ""

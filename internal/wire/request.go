@@ -88,7 +88,7 @@ type completeBody struct {
 
 // EncodeComplete returns the body of a complete call.
 func EncodeComplete(r onced.CompleteRequest) []byte {
-	b := completeBody{Token: token(r.Token), Response: newResponse(r.Response, Base64Body), Reason: r.Reason, Stop: r.Stop, Retention: positiveDuration(r.Retention)}
+	b := completeBody{Token: token(r.Token), Response: requestResponse(r.Response), Reason: r.Reason, Stop: r.Stop, Retention: positiveDuration(r.Retention)}
 	if r.Unknown {
 		b.Outcome = "unknown"
 	}
@@ -177,7 +177,7 @@ type resolveBody struct {
 
 // EncodeResolve returns the body of a resolve call.
 func EncodeResolve(r onced.ResolveRequest) []byte {
-	b := resolveBody{token(r.Token), "released", newResponse(r.Response, Base64Body), r.Reason, r.Force}
+	b := resolveBody{token(r.Token), "released", requestResponse(r.Response), r.Reason, r.Force}
 	if r.Response != nil {
 		b.Outcome = "completed"
 	}

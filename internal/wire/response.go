@@ -41,7 +41,7 @@ type BodyForm string
 const (
 	// TextBody is a string, or base64 if the body is not valid UTF-8.
 	TextBody BodyForm = ""
-	// Base64Body is several times faster to write and to read than a string with escapes, and its length is predictable.
+	// Base64Body is several times faster to write and to read than a string with escapes.
 	Base64Body BodyForm = "base64"
 	// BinaryBody follows the JSON of a replay, which has its length. Base64 would take a third of a large replay's time.
 	BinaryBody BodyForm = "binary"
@@ -66,6 +66,23 @@ func newResponse(r *onced.Response, form BodyForm) *responseBody {
 		b.BodyBase64 = r.Body
 	}
 	return b
+}
+
+// requestResponse returns a response for a request. It uses base64, unless that could push the request past the 1 MiB that
+// many proxies allow.
+func requestResponse(r *onced.Response) *responseBody {
+	if r != nil && len(r.Body) > 700<<10 {
+		return newResponse(r, shorterForm(r.Body))
+	}
+	return newResponse(r, Base64Body)
+}
+
+func shorterForm(body []byte) BodyForm {
+	quoted, _ := jsontext.AppendQuote(nil, body)
+	if len(quoted)-len(`""`) > base64.StdEncoding.EncodedLen(len(body)) {
+		return Base64Body
+	}
+	return TextBody
 }
 
 // DecodeResponse decodes a stored response on its own, outside of a request. Unlike there, null stands for a missing field.

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/json"
 	"net/http/httptest"
 	"reflect"
@@ -86,6 +87,16 @@ func TestEncodedResults(t *testing.T) {
 				t.Error("the result is not valid JSON")
 			}
 		})
+	}
+}
+
+// TestCompleteFitsAProxy verifies that base64 does not take a complete past 1 MiB, and that escapes do not either.
+func TestCompleteFitsAProxy(t *testing.T) {
+	for _, body := range [][]byte{bytes.Repeat([]byte("a"), 1_000_000), bytes.Repeat([]byte(`"`), 750_000)} {
+		r := onced.CompleteRequest{Token: 1, Response: &onced.Response{Status: 200, Body: body}}
+		if n := len(EncodeComplete(r)); n > 1<<20 {
+			t.Errorf("%d bytes of %q become %d", len(body), body[0], n)
+		}
 	}
 }
 

@@ -87,11 +87,14 @@ func newItem(i admin.Item) itemBody {
 	return b
 }
 
-// newBase64Item is like newItem, but uses base64, because escapes could make an import exceed the API's limit.
-func newBase64Item(i admin.Item) itemBody {
+// newShortItem is like newItem, but also uses base64 if escapes would make a text longer, because the API limits the length
+// of an import.
+func newShortItem(i admin.Item) itemBody {
 	b := newItem(i)
-	b.Response = newResponse(i.Response, Base64Body)
-	if b.Value != nil && *b.Value != "" {
+	if i.Response != nil {
+		b.Response = newResponse(i.Response, shorterForm(i.Response.Body))
+	}
+	if b.Value != nil && shorterForm([]byte(*b.Value)) == Base64Body {
 		b.Value, b.ValueBase64 = nil, []byte(*b.Value)
 	}
 	return b
@@ -166,7 +169,7 @@ type importBody struct {
 
 // EncodeImport returns the body of an import. It has no MaxKeys.
 func EncodeImport(r admin.ImportRequest) []byte {
-	return encode(importBody{newItems(r.Items, newBase64Item), r.Routes})
+	return encode(importBody{newItems(r.Items, newShortItem), r.Routes})
 }
 
 // DecodeImport decodes the body of an import. It does not validate the request.

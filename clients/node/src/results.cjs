@@ -52,7 +52,7 @@ function isJSONValue(value) {
  * @returns {boolean}
  */
 function isPlainJSON(value, isRequest, depth = 0) {
-  if (value instanceof Date) return isRequest && typeof value.toJSON() === 'string'
+  if (value instanceof Date) return isRequest && value.toJSON === Date.prototype.toJSON && !!value.toJSON()
   if (!isJSONValue(value)) return isRequest && value === undefined
   if (typeof value !== 'object' || !value) return true
   for (const part of Array.isArray(value) ? value : Object.values(value)) {

@@ -74,8 +74,8 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 		}
 	}
 	// Most lists need only one page of the table. The others start again in their turn, so they hold nothing until then.
-	result, isFull, err := k.fill(ctx, query, now, 1)
-	if err == nil && !isFull {
+	result, isComplete, err := k.fill(ctx, query, now, 1)
+	if err == nil && !isComplete {
 		end, busy := k.table.TakeTurn(ctx)
 		if busy != nil {
 			return onced.ListResult{}, Unavailable(busy)
@@ -93,8 +93,8 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 	return result, nil
 }
 
-// A list ends with a cursor at either of these limits. They are far apart, because gateways expect all of a few notes
-// in one list, however large their responses are.
+// A list ends with a cursor at either of these limits. The second one is high, because gateways read only the first page
+// of their notes, whose responses can be large.
 const (
 	maxListBytes = 2 << 20  // of its rows without their responses, which limits the memory
 	maxListRead  = 64 << 20 // of all rows that it has read, so that it ends before its caller gives up
@@ -103,7 +103,7 @@ const (
 // fill reads pages of the table until the list is full, or its time is over. If that takes more than maxPages, it
 // returns nothing.
 func (k *Calls) fill(ctx context.Context, q store.ListQuery, now int64, maxPages int) (
-	_ onced.ListResult, isFull bool, _ error,
+	_ onced.ListResult, isComplete bool, _ error,
 ) {
 	records, size, read := []onced.Record{}, 0, 0
 	for range maxPages {

@@ -23,7 +23,7 @@ func (c *closableConn) Close() error {
 
 func TestConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newConnectionLimit(2, func() bool { return false })
+		l := newConnectionLimit(1)
 		var busy, idle, third, fourth closableConn
 		for _, c := range []*closableConn{&busy, &idle} {
 			l.track(c, http.StateNew)
@@ -38,10 +38,10 @@ func TestConnectionLimit(t *testing.T) {
 		}
 
 		l.track(&third, http.StateActive)
-		time.AfterFunc(time.Minute, func() { l.track(&busy, http.StateClosed) })
 		l.track(&fourth, http.StateNew)
-		if busy.closed || third.closed || time.Since(start) < time.Minute {
-			t.Fatal("a new connection has not waited for those with a request")
+		synctest.Wait()
+		if busy.closed || third.closed || time.Since(start) != minSilence {
+			t.Fatal("connections with a request count")
 		}
 	})
 }
@@ -50,11 +50,11 @@ func TestConnectionLimit(t *testing.T) {
 func TestConnectionLimitKeepsRequests(t *testing.T) {
 	for _, protocol := range []string{"HTTP/1.1", "h2", "h2c"} {
 		t.Run(protocol, func(t *testing.T) {
-			l := newConnectionLimit(1, func() bool { return false })
+			l := newConnectionLimit(1)
 			counts := func() string {
 				l.mu.Lock()
 				defer l.mu.Unlock()
-				return fmt.Sprintf("%d open, %d silent", len(l.open), l.silent.Len())
+				return fmt.Sprintf("%d silent", l.silent.Len())
 			}
 			s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				io.WriteString(w, counts())
@@ -84,7 +84,7 @@ func TestConnectionLimitKeepsRequests(t *testing.T) {
 			during, _ := io.ReadAll(response.Body)
 			s.CloseClientConnections()
 			<-closed
-			if string(during) != "1 open, 0 silent" || counts() != "0 open, 0 silent" {
+			if string(during) != "0 silent" || counts() != "0 silent" {
 				t.Errorf("during the request: %s; after the connection: %s", during, counts())
 			}
 		})

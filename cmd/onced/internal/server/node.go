@@ -233,8 +233,9 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 func (s *nodeServer) openHandlers() error {
 	s.limits = intake.NewLimits(intake.LimitsConfig{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
 	s.limited = s.limits.Keeper(s.node)
-	s.memory.Requests.SetLimit(usableMemory()/16, false)
-	s.memory.Replies.SetLimit(usableMemory()/16, false)
+	for _, b := range []*intake.Budget{&s.memory.Requests, &s.memory.Results, &s.memory.Replies} {
+		b.SetLimit(usableMemory()/16, false)
+	}
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck(), Cluster: s.node}
 	if s.credentials != nil {
 		s.credentials.UseCluster(s.node)
