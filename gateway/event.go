@@ -75,7 +75,7 @@ type Meter interface {
 	// InFlight changes the number of a route's requests at the upstream.
 	InFlight(route string, change int)
 	// Overloaded counts a request that was rejected because of a limit: max_concurrent, max_body_memory,
-	// slow_body, or breaker.
+	// memory, slow_body, or breaker.
 	Overloaded(route, reason string)
 	// BodyBytes changes the number of bytes of bodies in memory.
 	BodyBytes(change int64)

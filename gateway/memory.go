@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/internal/protect"
 )
 
 // budgets limit the memory of the requests in flight. A request takes them in the order of the fields, which prevents deadlocks.
@@ -139,6 +140,17 @@ func (r *countedResult) Read(p []byte) (int, error) {
 func (o *operation) releaseResult() {
 	o.holds.arrived.Release()
 	o.holds.result.Release()
+}
+
+// keepResultUntil counts the service's response until it is recorded, even if the operation ends first.
+func (o *operation) keepResultUntil(recorded <-chan protect.Result) {
+	arrived, result := o.holds.arrived, o.holds.result
+	o.holds.arrived, o.holds.result = intake.Hold{}, intake.Hold{}
+	go func() {
+		<-recorded
+		arrived.Release()
+		result.Release()
+	}()
 }
 
 // load is intake.Hold.Load for the operation's key, whose read can wait for the running operation.

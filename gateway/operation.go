@@ -160,6 +160,9 @@ func (o *operation) release() {
 	if o.token != 0 && !o.settled { // after a panic, the renewals must end
 		o.reservation.StopRenewing()
 	}
+	if o.client.err == intake.ErrNoMemory && o.g.logLimit.due(o.policy.Match, "slow client") {
+		o.log.Warn("gateway: disconnected a slow client, because other requests wait for its memory; it can retry with the same key")
+	}
 	o.leave()
 	o.lock.Unlock(o.g.background, nil)
 	o.holds.body.Release()
@@ -191,6 +194,9 @@ func (o *operation) logLeaseEnd(err error, lost bool) {
 
 // refuse responds with an error. An error that is not a Problem becomes unavailable.
 func (o *operation) refuse(err error) {
+	if err == intake.ErrNoMemory {
+		o.g.Meter.Overloaded(o.policy.Match, "memory")
+	}
 	p := onced.AsProblem(err)
 	if p.Code == onced.CodeUnavailable && p.RetryAfter == 0 {
 		p = retryAfter(p, time.Second)

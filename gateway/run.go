@@ -387,6 +387,7 @@ func (o *operation) settle(e protect.Ending, unstored *onced.Response) protect.R
 		return result
 	case <-time.After(o.g.RequestTimeout):
 		o.log.Warn("gateway: the outcome of the operation is not recorded yet; still trying", "outcome", string(endOutcome(e.Outcome)), o.consoleLink())
+		o.keepResultUntil(recorded)
 		return protect.Result{}
 	}
 }

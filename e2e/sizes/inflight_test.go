@@ -235,6 +235,17 @@ func TestManyLargeResults(t *testing.T) {
 	s.measure(func() { s.bothGateways(c, allowed...) })
 }
 
+// TestLargestResults has responses near the highest max_response, which a node copies several times while it stores them.
+func TestLargestResults(t *testing.T) {
+	invoice := strings.Repeat(megabyteOfJSON, 7)
+	service := func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, invoice) }
+	s := startSite(t, service, nil, harness.Settings{"match": "POST /invoice", "max_response": "8MiB"})
+	c := crowd{addr: s.node.Gateway, clients: 100, input: func(i int) string {
+		return strings.Replace(crowdRequest("POST /invoice", fmt.Sprint(i), 0), "acme", fmt.Sprint("customer-", i), 1)
+	}}
+	s.measure(func() { s.sendCrowd(c, "200", sameKey) })
+}
+
 // TestSlowClientsOfResults verifies that a response is stored even if its client is too slow to keep the memory for
 // it.
 func TestSlowClientsOfResults(t *testing.T) {

@@ -3,7 +3,6 @@ package intake
 import (
 	"context"
 	"hash/maphash"
-	"io"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -65,6 +64,7 @@ type Hold struct {
 	bytes   int64
 	wanted  int64         // while it waits
 	granted chan struct{} // closed when it has what it wanted
+	credit  time.Duration // how far its client is ahead of the slowest allowed rate
 }
 
 // Bytes returns the number of bytes that h counts.
@@ -267,60 +267,6 @@ func (b *Budget) Expected(id onced.ID) int64 {
 
 var seed = maphash.MakeSeed()
 
-// A client has stalled if it takes longer than stallTime for a Piece of that many bytes.
-const (
-	Piece     = 64 << 10
-	stallTime = time.Second
-)
-
-// Watch calls move, which reads a Piece from a client or writes one to it. If the client stalls while other callers
-// wait for its memory, Watch ends move with setDeadline, and returns ErrNoMemory. h can be nil.
-func (h *Hold) Watch(move func() error, setDeadline func(time.Time) error) error {
-	if h == nil || h.bytes == 0 {
-		return move()
-	}
-	moved, isCut := make(chan struct{}), make(chan bool, 1)
-	timer := time.AfterFunc(stallTime, func() { isCut <- h.cutWhenNeeded(moved, setDeadline) })
-	err := move()
-	close(moved)
-	if !timer.Stop() && <-isCut {
-		return ErrNoMemory
-	}
-	return err
-}
-
-// Write writes data to a client, and watches each Piece. h can be nil.
-func (h *Hold) Write(w io.Writer, data []byte, setDeadline func(time.Time) error) error {
-	for piece := range slices.Chunk(data, Piece) {
-		if err := h.Watch(func() error { _, err := w.Write(piece); return err }, setDeadline); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// cutWhenNeeded ends a stalled transfer as soon as another caller needs its memory. It returns false if it moves
-// first.
-func (h *Hold) cutWhenNeeded(moved <-chan struct{}, setDeadline func(time.Time) error) bool {
-	for !h.isNeeded() {
-		select {
-		case <-moved:
-			return false
-		case <-time.After(stallTime / 4):
-		}
-	}
-	return setDeadline(time.Unix(1, 0)) == nil
-}
-
-func (h *Hold) isNeeded() bool {
-	b := h.Budget
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.ContainsFunc(b.waiting, func(other *Hold) bool {
-		return other.Tenant == h.Tenant || b.used >= b.limit
-	})
-}
-
 // ResponseSize returns about how much memory a stored response takes. r can be nil.
 func ResponseSize(r *onced.Response) (size int) {
 	if r == nil {
@@ -331,16 +277,3 @@ func ResponseSize(r *onced.Response) (size int) {
 	}
 	return size + len(r.Body)
 }
-
-// Node has the budgets that the API and the Redis port of a node share.
-type Node struct {
-	Requests Budget
-	Results  Budget // the requests that can store a response, for which other requests may be waiting
-	Replies  Budget
-}
-
-// These are the times for which their callers wait for memory.
-const (
-	Patience       = 3 * time.Second  // for a reply; shorter than one try of a client
-	UploadPatience = 20 * time.Second // for a request, which can carry the result of an operation
-)

@@ -163,6 +163,29 @@ func TestStalledClientLosesOnlyMemoryThatIsNeeded(t *testing.T) {
 	})
 }
 
+// bufferedLink takes 4 MiB at once, and then more only after 2 MiB have left at 500 KB per second, like a socket of Linux.
+type bufferedLink struct{ written int }
+
+func (l *bufferedLink) Write(p []byte) (int, error) {
+	if l.written >= 4*megabyte && l.written%(2*megabyte) == 0 {
+		time.Sleep(4 * time.Second)
+	}
+	l.written += len(p)
+	return len(p), nil
+}
+
+func TestSteadyClientKeepsItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBudget(false)
+		steady := holding(b, "a", 16*megabyte)
+		defer steady.Release()
+		go holding(b, "a", 0).Take(megabyte)
+		if err := steady.Write(new(bufferedLink), make([]byte, 8*megabyte), func(time.Time) error { return nil }); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestOnlyFewDuplicatesWaitInTheTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := new(Budget)

@@ -105,7 +105,7 @@ func New(o Options) *Metrics {
 		inFlight: register.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "onced_gateway_under_way", Help: "Requests in flight to the service.",
 		}, []string{"route"}),
-		overloaded: counter("onced_gateway_overloaded_total", "Requests that the gateway refused because of a limit, before anything ran. The reason is max_concurrent, max_body_memory, slow_body, breaker, or cluster.", "route", "reason"),
+		overloaded: counter("onced_gateway_overloaded_total", "Requests that the gateway refused because of a limit, before anything ran. The reason is max_concurrent, max_body_memory, memory, slow_body, breaker, or cluster.", "route", "reason"),
 		bodyBytes: register.NewGauge(prometheus.GaugeOpts{
 			Name: "onced_gateway_body_bytes", Help: "Memory that the gateway uses for the bodies of requests and responses.",
 		}),

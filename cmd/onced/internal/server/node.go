@@ -232,10 +232,8 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 // openHandlers creates the API, the Redis port, the notifier, and the scheduler of backups on top of the node.
 func (s *nodeServer) openHandlers() error {
 	s.limits = intake.NewLimits(intake.LimitsConfig{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
-	s.limited = s.limits.Keeper(s.node)
-	for _, b := range []*intake.Budget{&s.memory.Requests, &s.memory.Results, &s.memory.Replies} {
-		b.SetLimit(usableMemory()/16, false)
-	}
+	s.memory.SetMemory(usableMemory())
+	s.limited = s.memory.Keeper(s.limits.Keeper(s.node))
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck(), Cluster: s.node}
 	if s.credentials != nil {
 		s.credentials.UseCluster(s.node)
