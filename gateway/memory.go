@@ -35,9 +35,11 @@ func (g *Gateway) limitMemory(cfg *activeConfig) {
 	}
 	g.bodies.SetLimit(bodies, shared)
 	g.delayed.SetLimit(bodies/2, shared)
-	for _, b := range []*intake.Budget{&g.arrived, &g.results, &g.replays, &g.edited, &g.work} {
+	for _, b := range []*intake.Budget{&g.replays, &g.edited, &g.work} {
 		b.SetLimit(g.Memory/16, shared)
 	}
+	g.arrived.SetLimit(g.Memory/32, shared)
+	g.results.SetLimit(g.Memory/32, shared)
 }
 
 // holds are what an operation has in the budgets until it ends.

@@ -1294,8 +1294,8 @@ components:
       name: Onced-Body
       in: header
       description: |
-        `binary` makes large replays faster. The JSON of a replay can then have `attached_bytes`, and a zero byte and that many bytes
-        of the stored body follow it. In a batch, a replay has `body_base64` instead.
+        With `binary`, a replay is faster: it is `application/octet-stream`, and has the JSON, a zero byte, and the stored body.
+        The field `attached_bytes` has the body's length, unless that is 0. In a batch, a replay has `body_base64` instead.
       schema: {type: string}
       example: text
     requestID:

@@ -142,7 +142,11 @@ func (h *Hold) Release() { h.Set(0) }
 func (h *Hold) grant() bool {
 	ok := h.fits(1, h.wanted)
 	if ok {
-		h.count(min(h.wanted, h.Budget.limit/2))
+		n := h.wanted
+		if !h.Budget.shared {
+			n = min(n, h.Budget.limit/2)
+		}
+		h.count(n)
 		close(h.granted)
 	}
 	return ok
