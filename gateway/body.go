@@ -92,7 +92,7 @@ func (o *operation) readFrom(w http.ResponseWriter, source io.Reader) ([]byte, e
 // byte, so that the last Read can return io.EOF. The capacity grows by a quarter, and not past a known length, so that
 // it stays close to the bytes that max_body_memory counts.
 func growBody(body []byte, length int64) []byte {
-	piece := maxPiece
+	piece := min(maxPiece, max(len(body), 4<<10)) // A refused request then costs little.
 	if length >= 0 {
 		piece = int(max(1, min(int64(piece), length-int64(len(body))+1)))
 	}

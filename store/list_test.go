@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestIndexOfLabels writes and deletes random rows. The index must have exactly their labels, and lists by label and by account
@@ -143,7 +144,7 @@ func TestPageEndsAfterLargeRows(t *testing.T) {
 }
 
 func TestFewPagesAreReadAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		dir, err := openMem(t, vfs.NewMem(), noFatal(t))
 		if err != nil {
 			t.Fatal(err)

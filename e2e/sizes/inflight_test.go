@@ -129,7 +129,7 @@ func TestSlowClientsOfReplays(t *testing.T) {
 				for _, p := range []*harness.Node{s.node, s.gateway} {
 					input := sameInput(crowdRequest("POST /"+kind, p.Name, 0, "Accept-Encoding: identity"))
 					c := crowd{addr: p.Gateway, clients: 600, input: input, slow: true}
-					both.Go(func() { s.sendCrowd(c, "200", "waiting", sameKey) })
+					both.Go(func() { s.sendCrowd(c, "200", "waiting", sameKey, "cut") })
 				}
 				both.Wait()
 			})

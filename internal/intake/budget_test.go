@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const megabyte = 1 << 20
@@ -60,7 +61,7 @@ func TestWhatFitsInABudget(t *testing.T) {
 }
 
 func TestCallersGetMemoryInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		b := newBudget(false)
 		first, huge, last := holding(b, "a", 16*megabyte), holding(b, "a", 0), holding(b, "a", 0)
 		hugeResult, lastResult := awaiting(t, huge, 100*megabyte), awaiting(t, last, megabyte)
@@ -87,7 +88,7 @@ func TestCallersGetMemoryInOrder(t *testing.T) {
 }
 
 func TestOnlyTakeWaitsWithoutLimits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		b := newBudget(true)
 		full := holding(b, "", 32*megabyte)
 		var refused int
@@ -112,7 +113,7 @@ func TestOnlyTakeWaitsWithoutLimits(t *testing.T) {
 }
 
 func TestLoadReadsAKnownKeyOnlyWithRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		b := newBudget(true)
 		full := holding(b, "", 32*megabyte)
 		loads := make(chan bool, 9)
@@ -142,7 +143,7 @@ func TestLoadReadsAKnownKeyOnlyWithRoom(t *testing.T) {
 }
 
 func TestStalledClientLosesOnlyMemoryThatIsNeeded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		b := newBudget(false)
 		stalled := holding(b, "a", 16*megabyte)
 		conn, _ := net.Pipe()
@@ -175,7 +176,7 @@ func (l *bufferedLink) Write(p []byte) (int, error) {
 }
 
 func TestSteadyClientKeepsItsConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		b := newBudget(false)
 		steady := holding(b, "a", 16*megabyte)
 		defer steady.Release()
@@ -187,7 +188,7 @@ func TestSteadyClientKeepsItsConnection(t *testing.T) {
 }
 
 func TestOnlyFewDuplicatesWaitInTheTable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
 		b := new(Budget)
 		var leave func()
 		for range 32 {

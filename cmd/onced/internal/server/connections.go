@@ -8,21 +8,25 @@ import (
 	"time"
 )
 
-// connectionBytes is the usable memory for each silent connection of a port. It is about twice what a connection needs
-// while the longest possible headers arrive.
-const connectionBytes = 256 << 10
+// Each port can have one connection for each connectionBytes of usable memory, and one silent connection for each
+// silentBytes. That is about twice what a connection needs while the longest possible headers arrive.
+const (
+	connectionBytes = 128 << 10
+	silentBytes     = 256 << 10
+)
 
 // minSilence is how long a connection can go without a complete request before it must make room.
 const minSilence = time.Second
 
-// connectionLimit limits the connections of an http.Server that have no request, because no budget sees them. At the limit,
-// a new connection replaces the oldest one. Those with a request do not count, because streams would block the port.
+// connectionLimit limits the connections of an http.Server, because no budget sees their own memory. At a limit, a new
+// connection replaces the one that has been without a request for longest, or waits.
 type connectionLimit struct {
-	max int64 // 0 means no limit
+	memory   int64 // 0 means no limit
+	stopping func() bool
 
-	mu       sync.Mutex
-	silent   list.List // of silentConn, the oldest first
-	elements map[net.Conn]*list.Element
+	mu     sync.Mutex
+	open   map[net.Conn]*list.Element // the element is nil while the connection has a request
+	silent list.List                  // of silentConn, the oldest first
 }
 
 type silentConn struct {
@@ -30,20 +34,26 @@ type silentConn struct {
 	since time.Time
 }
 
-func newConnectionLimit(max int64) *connectionLimit {
-	return &connectionLimit{max: max, elements: map[net.Conn]*list.Element{}}
+func newConnectionLimit(memory int64, stopping func() bool) *connectionLimit {
+	return &connectionLimit{memory: memory, stopping: stopping, open: map[net.Conn]*list.Element{}}
 }
 
 // track is a http.Server.ConnState function. While it waits, the server accepts nothing.
 func (l *connectionLimit) track(conn net.Conn, state http.ConnState) {
-	for state == http.StateNew && !l.makeRoom() {
+	for state == http.StateNew && !l.makeRoom() && !l.stopping() {
 		time.Sleep(10 * time.Millisecond)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if _, isOpen := l.open[conn]; !isOpen && state != http.StateNew {
+		return // It has made room. HTTP/2 can also report a state after the end.
+	}
 	l.forget(conn)
-	if state == http.StateNew || state == http.StateIdle {
-		l.elements[conn] = l.silent.PushBack(silentConn{conn, time.Now()})
+	switch state {
+	case http.StateNew, http.StateIdle:
+		l.open[conn] = l.silent.PushBack(silentConn{conn, time.Now()})
+	case http.StateActive:
+		l.open[conn] = nil
 	}
 }
 
@@ -51,10 +61,15 @@ func (l *connectionLimit) track(conn net.Conn, state http.ConnState) {
 func (l *connectionLimit) makeRoom() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.max == 0 || int64(l.silent.Len()) < l.max {
+	needed := max(int64(len(l.open))*connectionBytes, int64(l.silent.Len())*silentBytes)
+	if l.memory == 0 || needed < l.memory {
 		return true
 	}
-	oldest := l.silent.Front().Value.(silentConn)
+	first := l.silent.Front()
+	if first == nil {
+		return false
+	}
+	oldest := first.Value.(silentConn)
 	if time.Since(oldest.since) < minSilence {
 		return false
 	}
@@ -65,8 +80,8 @@ func (l *connectionLimit) makeRoom() bool {
 
 // forget requires mu.
 func (l *connectionLimit) forget(conn net.Conn) {
-	if element := l.elements[conn]; element != nil {
+	if element := l.open[conn]; element != nil {
 		l.silent.Remove(element)
-		delete(l.elements, conn)
 	}
+	delete(l.open, conn)
 }

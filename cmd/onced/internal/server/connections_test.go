@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 type closableConn struct {
@@ -22,8 +24,8 @@ func (c *closableConn) Close() error {
 }
 
 func TestConnectionLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newConnectionLimit(1)
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		l := newConnectionLimit(silentBytes, func() bool { return false })
 		var busy, idle, third, fourth closableConn
 		for _, c := range []*closableConn{&busy, &idle} {
 			l.track(c, http.StateNew)
@@ -38,10 +40,10 @@ func TestConnectionLimit(t *testing.T) {
 		}
 
 		l.track(&third, http.StateActive)
+		time.AfterFunc(time.Minute, func() { l.track(&busy, http.StateClosed) })
 		l.track(&fourth, http.StateNew)
-		synctest.Wait()
-		if busy.closed || third.closed || time.Since(start) != minSilence {
-			t.Fatal("connections with a request count")
+		if busy.closed || third.closed || time.Since(start) < time.Minute {
+			t.Fatal("a new connection has not waited for those with a request")
 		}
 	})
 }
@@ -50,11 +52,11 @@ func TestConnectionLimit(t *testing.T) {
 func TestConnectionLimitKeepsRequests(t *testing.T) {
 	for _, protocol := range []string{"HTTP/1.1", "h2", "h2c"} {
 		t.Run(protocol, func(t *testing.T) {
-			l := newConnectionLimit(1)
+			l := newConnectionLimit(silentBytes, func() bool { return false })
 			counts := func() string {
 				l.mu.Lock()
 				defer l.mu.Unlock()
-				return fmt.Sprintf("%d silent", l.silent.Len())
+				return fmt.Sprintf("%d open, %d silent", len(l.open), l.silent.Len())
 			}
 			s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				io.WriteString(w, counts())
@@ -84,7 +86,7 @@ func TestConnectionLimitKeepsRequests(t *testing.T) {
 			during, _ := io.ReadAll(response.Body)
 			s.CloseClientConnections()
 			<-closed
-			if string(during) != "0 silent" || counts() != "0 silent" {
+			if string(during) != "1 open, 0 silent" || counts() != "0 open, 0 silent" {
 				t.Errorf("during the request: %s; after the connection: %s", during, counts())
 			}
 		})

@@ -93,7 +93,7 @@ func (l *listeners) serve() {
 		if e.server == nil {
 			continue
 		}
-		limit := newConnectionLimit(usableMemory() / connectionBytes)
+		limit := newConnectionLimit(usableMemory(), l.stopping.Load)
 		e.server.ConnState = func(conn net.Conn, state http.ConnState) {
 			l.newConns.track(conn, state)
 			limit.track(conn, state)
