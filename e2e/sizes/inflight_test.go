@@ -85,9 +85,7 @@ func (s *site) payLarge() {
 	for _, p := range []*harness.Node{s.node, s.gateway} {
 		key := rand.Text()
 		for range 2 {
-			r, _ := http.NewRequest(http.MethodPost, "http://"+p.Gateway+"/large", strings.NewReader(megabyteOfJSON))
-			r.Header = http.Header{"Idempotency-Key": {key}, "X-Account": {"payer"}}
-			if reply := rig.SendToGateway(r); reply.Body != megabyteOfJSON {
+			if reply := s.pay(p, "/large", key, megabyteOfJSON); reply.Body != megabyteOfJSON {
 				s.t.Errorf("a large payment through %s: %.300s", p.Name, reply)
 			}
 		}

@@ -26,7 +26,7 @@ func LimitMemory() {
 		return
 	}
 	// The rest is for the program itself. For ulimit -d, the gaps in the heap count too.
-	limit := min(math.MaxInt64, dataLimit()/8*5)
+	limit := min(math.MaxInt64, dataLimit()/2)
 	if physical := readResources().MaxMemoryBytes; physical > 0 {
 		limit = min(limit, physical/4*3)
 	}
