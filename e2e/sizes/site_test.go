@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
@@ -74,8 +75,7 @@ func (s *site) measure(load func()) {
 	stop := make(chan struct{})
 	var payers sync.WaitGroup
 	for i, p := range processes {
-		// This resets the peak to the present size.
-		s.cluster.Must(os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.PID()), []byte("5"), 0o600))
+		s.resetPeak(p.PID())
 		before[i] = s.cpuTime(p)
 		payers.Go(func() { s.payUntil(stop, p) })
 	}
@@ -137,6 +137,9 @@ func (s *site) command(args ...string) rig.Output {
 	s.t.Helper()
 	command := exec.CommandContext(s.t.Context(), s.program, args...)
 	command.Env = append(rig.PlainEnv(), "ONCED_NODES="+s.cluster.URLs()[0])
+	// The command inherits the peak of this process.
+	debug.FreeOSMemory()
+	s.resetPeak(os.Getpid())
 	text, err := command.CombinedOutput()
 	if command.ProcessState == nil {
 		s.t.Fatal(err)
@@ -153,6 +156,11 @@ func (s *site) cpuTime(p *harness.Node) time.Duration {
 	var used unix.Timespec
 	s.cluster.Must(unix.ClockGettime(clock, &used))
 	return time.Duration(used.Nano())
+}
+
+// resetPeak sets the peak of a process to its present size.
+func (s *site) resetPeak(pid int) {
+	s.cluster.Must(os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0o600))
 }
 
 // peak returns the highest resident size in bytes.
