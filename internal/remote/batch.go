@@ -28,8 +28,8 @@ const (
 	MaxGatherTime = 5 * time.Millisecond
 
 	// A lane is crowded with this many requests in flight. Each one needs a connection, which is lost if it times
-	// out. Handshakes would make a slow node even slower, so a crowded lane combines all calls that it can, and lets
-	// them gather longer.
+	// out. Handshakes would make a slow node even slower, so a crowded lane combines the calls that have timed out,
+	// and lets them gather longer.
 	crowdedRequests = 16
 
 	// A batch with this many calls or bytes leaves immediately. Proxies often refuse bodies above 1 MiB.
@@ -124,9 +124,13 @@ func (l *lane) join(m *member, cluster string) *batch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b, key := l.next, laneKey{m.r.id.Scope, m.r.id.Key}
-	prefersAlone := m.r.repeated || l.stalled.Load() > 0
+	// A first try can be a replay, which must not wait for stuck calls.
+	prefersAlone := l.stalled.Load() > 0
+	if m.r.repeated {
+		prefersAlone = !l.crowded()
+	}
 	switch {
-	case b == nil && !l.busy(), prefersAlone && !l.crowded(), m.began.Before(l.aloneUntil),
+	case b == nil && !l.busy(), prefersAlone, m.began.Before(l.aloneUntil),
 		b != nil && b.cluster != cluster,
 		l.keys[key]: // A node runs the operations on a key one after the other, and the whole batch would wait for that.
 		l.requests++
@@ -135,7 +139,7 @@ func (l *lane) join(m *member, cluster string) *batch {
 	case b == nil:
 		b = newBatch(l, cluster)
 		gatherTime := MaxGatherTime
-		if prefersAlone { // The lane is crowded.
+		if m.r.repeated {
 			gatherTime = m.timeout / 20
 		}
 		b.timer = time.AfterFunc(gatherTime, func() { l.overdue(b) })
@@ -156,10 +160,10 @@ func (l *lane) busy() bool { return l.requests >= busyRequests && l.calls >= Bus
 func (l *lane) crowded() bool { return l.requests >= crowdedRequests }
 
 // startHedge reports whether the lane has room for a second copy of a call. The caller must then call ended.
-func (l *lane) startHedge() bool {
+func (l *lane) startHedge(r *request) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.crowded() {
+	if r.repeated && l.crowded() {
 		return false
 	}
 	l.requests++
@@ -412,7 +416,7 @@ func (b *batch) await(ctx context.Context, m *member) (role string, f *failure) 
 // hedge also sends a reserve alone. It could be a replay, which needs no majority and must not wait for the other
 // members. Both copies have the same owner, like the tries of a call.
 func (b *batch) hedge(ctx context.Context, m *member) (role string, f *failure) {
-	for m.ended() || !b.lane.startHedge() {
+	for m.ended() || !b.lane.startHedge(m.r) {
 		select {
 		case <-time.After(stallTime):
 			continue
