@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -91,10 +92,11 @@ func (c *keysGet) Run(a *cli.App, parsed *kong.Context) error {
 			}
 		}
 		// Orders have an index, while a search reads every tenant. Without --tenant, any tenant's key can be meant.
-		order := search.findOrder(ctx, k)
-		if err := search.run(ctx, len(order) == 0 || c.Tenant == ""); err != nil {
+		findOrder := sync.OnceValue(func() []onced.Record { return search.findOrder(ctx, k) })
+		if err := search.run(ctx, c.Tenant == "" || len(findOrder()) == 0); err != nil {
 			return err
 		}
+		order := findOrder()
 		if decided && !search.elsewhere { // The search also finds the key whose history was just printed.
 			search.matches = slices.DeleteFunc(search.matches, func(r onced.Record) bool { return r.Key == search.exact.Key && r.Scope == search.exact.Scope })
 		}
