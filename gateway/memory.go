@@ -9,7 +9,8 @@ import (
 	"github.com/onced/onced/internal/protect"
 )
 
-// budgets limit the memory of the requests in flight. A request takes them in the order of the fields, which prevents deadlocks.
+// budgets limit the memory of the requests in flight.
+// A request that holds one budget waits only for a budget further down, which prevents deadlocks.
 type budgets struct {
 	bodies  intake.Budget // of requests, and the copies of event streams and observed bodies: max_body_memory
 	delayed intake.Budget // the requests that a breaker delays, whose bodies also count in bodies

@@ -47,7 +47,9 @@ type Client struct {
 	negotiated *http.Transport // HTTP/1.1, or HTTP/2 if TLS negotiates it
 	http1      *http.Transport // only HTTP/1.1, whose connections can be upgraded
 	h2c        *http.Transport // HTTP/2 without TLS
-	brief      *http.Transport // like negotiated, for writes without a body, which would fail if the upstream closed their connection
+	// brief is like negotiated, but closes an idle connection before the upstream does.
+	// Otherwise, a write without a body could fail on a connection that is just closing.
+	brief *http.Transport
 }
 
 // NewClient returns a Client that connects with dial, or over TCP if dial is nil.

@@ -156,7 +156,7 @@ func (l *lane) join(m *member, cluster string) *batch {
 // busy reports whether calls gather. The caller must hold mu.
 func (l *lane) busy() bool { return l.requests >= busyRequests && l.calls >= BusyCalls }
 
-// crowded requires mu.
+// crowded reports whether the lane has crowdedRequests in flight. The caller must hold mu.
 func (l *lane) crowded() bool { return l.requests >= crowdedRequests }
 
 // startHedge reports whether the lane has room for a second copy of a call. The caller must then call ended.

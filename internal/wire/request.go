@@ -88,7 +88,10 @@ type completeBody struct {
 
 // EncodeComplete returns the body of a complete call.
 func EncodeComplete(r onced.CompleteRequest) []byte {
-	b := completeBody{Token: token(r.Token), Response: requestResponse(r.Response), Reason: r.Reason, Stop: r.Stop, Retention: positiveDuration(r.Retention)}
+	b := completeBody{
+		Token: token(r.Token), Response: requestResponse(r.Response),
+		Reason: r.Reason, Stop: r.Stop, Retention: positiveDuration(r.Retention),
+	}
 	if r.Unknown {
 		b.Outcome = "unknown"
 	}

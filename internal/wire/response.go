@@ -45,7 +45,8 @@ const (
 	Base64Body BodyForm = "base64"
 	// BinaryBody follows the JSON of a replay, which has its length. Base64 would take a third of a large replay's time.
 	BinaryBody BodyForm = "binary"
-	// BodyHeader has BinaryBody if the caller accepts that form, and Base64Body in a batch. A node of 1.3.0 ignores it.
+	// BodyHeader is set to BinaryBody by a caller that accepts that form. In a batch, it gets Base64Body instead.
+	// A node of 1.3.0 ignores the header.
 	BodyHeader = "Onced-Body"
 )
 

@@ -77,7 +77,8 @@ func newRecord(r onced.Record) *recordBody {
 		}
 		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.RouteDigest, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
-			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response, TextBody),
+			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt,
+			newResponse(r.Response, TextBody),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
 			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject),
 			r.OrderStatus, r.Unconfirmed, 0}

@@ -294,7 +294,8 @@ func (p *report) addRows(rows []importer.ReportRow, template *onced.Response, ne
 			p.counts[fmt.Sprintf("rows with %.40q fit neither --succeeded nor --failed", strings.ReplaceAll(p.succeeded.cells(source), "\n", ", "))]++
 		}
 		row.candidates = cmp.Or(p.byID[id], new(candidates))
-		p.rows, p.byID[id] = append(p.rows, row), row.candidates
+		p.byID[id] = row.candidates
+		p.rows = append(p.rows, row)
 	}
 	if p.counts["rows have succeeded"] == 0 {
 		return fmt.Errorf("no row fits --succeeded; the file has these:\n%.300s", cmp.Or(p.summary(), "none"))
@@ -491,7 +492,7 @@ func (p *report) assign(row *reportRow, selected map[onced.Token]bool) string {
 	return ""
 }
 
-// choose finds the selected ones among the candidates of a successful row, or returns why they are ambiguous.
+// choose sets c.chosen to the selected candidates of a successful row. If the row is ambiguous, it returns the reason.
 func (p *report) choose(c *candidates, selected map[onced.Token]bool) string {
 	for i, r := range c.records {
 		p.routes[r.service+r.route] = true
