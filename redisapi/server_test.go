@@ -296,6 +296,41 @@ func TestSlowClients(t *testing.T) {
 	}
 }
 
+// TestTricklingUpload verifies that a client that sends a value byte by byte gives way to one that needs its memory.
+func TestTricklingUpload(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		server := NewServer(Config{Values: newKeeper()})
+		server.Memory.SetMemory(16 << 20)
+		connect := func() *testClient {
+			client, accepted := net.Pipe()
+			server.start(accepted)
+			t.Cleanup(func() { client.Close() })
+			return &testClient{t, client, bufio.NewReader(client)}
+		}
+		value := strings.Repeat("x", 600<<10)
+		slow := connect()
+		go func() {
+			for _, b := range []byte(encode("SET", "slow", value)) {
+				if _, err := slow.Write([]byte{b}); err != nil {
+					return
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+		}()
+		time.Sleep(5 * time.Second)
+
+		began := time.Now()
+		reply := connect().do("SET", "fast", value)
+		if waited := time.Since(began); reply != "+OK\r\n" || waited > time.Second {
+			t.Errorf("the fast client got %q after %s", reply, waited)
+		}
+		if reply := slow.reply(); !strings.HasPrefix(reply, "-TRYAGAIN Protocol error: the command has stalled") {
+			t.Errorf("the slow client got %q", reply)
+		}
+		time.Sleep(time.Minute) // until the server has closed the connection
+	})
+}
+
 // TestClientThatDoesNotRead verifies that a client cannot make the server keep its replies forever.
 func TestClientThatDoesNotRead(t *testing.T) {
 	testenv.InVirtualTime(t, func(t *testing.T) {
