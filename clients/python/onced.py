@@ -884,100 +884,22 @@ def _text_has_changed(kind: Any, convert: Callable[[Any], str]) -> bool:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Fingerprints of requests.
-
-_KEYED_DIGEST = hmac.new(hmac.digest(b"", b"onced gateway fingerprint v1", "sha256"), digestmod=hashlib.sha256)
+# The canonical form of JSON, which is part of a fingerprint.
 
 
-def fingerprint(method: str, path: str, query: str, headers, body: bytes, sort_form: bool = False) -> str:
-    """Returns a digest of a request. It is equal for two requests with the same meaning, also if the gateway or a
-    client for another language computes it. The path is escaped. Text contains one character for each byte. With
-    sort_form, the order of different form fields does not matter."""
-    out = _KEYED_DIGEST.copy()
-    content_type, coding = _values(headers, "content-type"), "".join(_values(headers, "content-encoding")[:1])
-    kind, parameters = _parse_media_type(content_type)
-    boundary = parameters.get("boundary", "")
-    content = None
-    if not coding and (kind in ("application/json", "text/json") or kind.endswith("+json")):
-        canonical = _canonical_json(body)
-        content = canonical and _field("json", canonical)
-    elif not coding:
-        form = _form_fields(content_type, body) if sort_form else None
-        if form:
-            content = _encode_parts("form", sorted(form, key=_order_group))
-        elif kind.startswith("multipart/") and (parts := _split_parts(body, boundary)):
-            content = _encode_parts("multipart", parts)
-        if content and "boundary" in parameters:
-            del parameters["boundary"]
-    if kind:
-        if "charset" in parameters:
-            parameters["charset"] = parameters["charset"].lower()
-        media = _field("media", kind, *(text for item in sorted(parameters.items()) for text in item))
-    else:
-        media = _field("content-type", *content_type)
-    out.update(_field("method", method) + _field("path", path) + _field("query", *_sorted_query(query)) + media)
-    out.update(content or _field("coding", coding) + _field("bytes", body))
-    return "f1:" + _base64url(out.digest())
-
-
-def _base64url(data) -> str:
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-
-
-def _field(label, *values) -> bytes:
-    """Encodes values so that different lists never have the same encoding."""
-    return _part(label) + _number(len(values)) + b"".join(map(_part, values))
-
-
-def _part(data) -> bytes:
+def _part(data: str | bytes) -> bytes:
     data = data.encode("latin-1") if isinstance(data, str) else data
     return _number(len(data)) + data
 
 
 @functools.lru_cache(1024)
-def _number(n) -> bytes:
+def _number(n: int) -> bytes:
     out = bytearray()
     while n >= 128:
         out.append(n & 127 | 128)
         n >>= 7
     out.append(n)
     return bytes(out)
-
-
-def _sorted_query(query) -> list[str]:
-    """Returns the parameters sorted by name, as they were sent. Parameters of the same name keep their order."""
-
-    def name(text):
-        name = text.partition("=")[0]
-        if re.search("%(?![0-9a-fA-F]{2})", name):
-            return name.lower().encode()
-        return unquote_to_bytes(name.replace("+", " ")).decode("utf-8", "replace").lower().encode()
-
-    return sorted(query.split("&"), key=name) if query else []
-
-
-_TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
-_QUOTED = r'"((?:\\[()<>@,;:\\"/\[\]?=]|[^"\\\r\n]|\\(?![()<>@,;:\\"/\[\]?=]))*)"'
-_PARAMETER = re.compile(rf"\s*;\s*({_TOKEN})\s*=\s*(?:({_TOKEN})|{_QUOTED})")
-
-
-def _parse_media_type(lines) -> tuple[str, dict[str, str]]:
-    """Returns the type in lower case and its parameters, or "" if the header is missing or invalid."""
-    kind, _, _ = (lines[0] if len(lines) == 1 else "").partition(";")
-    rest = lines[0][len(kind):] if kind else ""
-    kind = kind.strip().lower()
-    if not re.fullmatch(f"{_TOKEN}(/{_TOKEN})?", kind):
-        return "", {}
-    parameters = {}
-    while rest.strip() not in ("", ";"):
-        found = _PARAMETER.match(rest)
-        if not found:
-            return "", {}
-        name, value = found[1].lower(), found[2] or re.sub(r'\\([()<>@,;:\\"/\[\]?=])', r"\1", found[3] or "")
-        if parameters.setdefault(name, value) != value:
-            return "", {}
-        rest = rest[found.end():]
-    return kind, parameters
 
 
 class _Memo(dict[Any, bytes]):
@@ -1046,6 +968,88 @@ def _write_values(out: bytearray, values: Any, names: _Memo, depth: int) -> None
                 _write_values(out, value, names, depth + 1)
         else:
             out += _CONSTANT_TAGS[value]
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Fingerprints of requests.
+
+_KEYED_DIGEST = hmac.new(hmac.digest(b"", b"onced gateway fingerprint v1", "sha256"), digestmod=hashlib.sha256)
+
+
+def fingerprint(method: str, path: str, query: str, headers, body: bytes, sort_form: bool = False) -> str:
+    """Returns a digest of a request. It is equal for two requests with the same meaning, also if the gateway or a
+    client for another language computes it. The path is escaped. Text contains one character for each byte. With
+    sort_form, the order of different form fields does not matter."""
+    out = _KEYED_DIGEST.copy()
+    content_type, coding = _values(headers, "content-type"), "".join(_values(headers, "content-encoding")[:1])
+    kind, parameters = _parse_media_type(content_type)
+    boundary = parameters.get("boundary", "")
+    content = None
+    if not coding and (kind in ("application/json", "text/json") or kind.endswith("+json")):
+        canonical = _canonical_json(body)
+        content = canonical and _field("json", canonical)
+    elif not coding:
+        form = _form_fields(content_type, body) if sort_form else None
+        if form:
+            content = _encode_parts("form", sorted(form, key=_order_group))
+        elif kind.startswith("multipart/") and (parts := _split_parts(body, boundary)):
+            content = _encode_parts("multipart", parts)
+        if content and "boundary" in parameters:
+            del parameters["boundary"]
+    if kind:
+        if "charset" in parameters:
+            parameters["charset"] = parameters["charset"].lower()
+        media = _field("media", kind, *(text for item in sorted(parameters.items()) for text in item))
+    else:
+        media = _field("content-type", *content_type)
+    out.update(_field("method", method) + _field("path", path) + _field("query", *_sorted_query(query)) + media)
+    out.update(content or _field("coding", coding) + _field("bytes", body))
+    return "f1:" + _base64url(out.digest())
+
+
+def _base64url(data) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+def _field(label, *values) -> bytes:
+    """Encodes values so that different lists never have the same encoding."""
+    return _part(label) + _number(len(values)) + b"".join(map(_part, values))
+
+
+def _sorted_query(query) -> list[str]:
+    """Returns the parameters sorted by name, as they were sent. Parameters of the same name keep their order."""
+
+    def name(text):
+        name = text.partition("=")[0]
+        if re.search("%(?![0-9a-fA-F]{2})", name):
+            return name.lower().encode()
+        return unquote_to_bytes(name.replace("+", " ")).decode("utf-8", "replace").lower().encode()
+
+    return sorted(query.split("&"), key=name) if query else []
+
+
+_TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
+_QUOTED = r'"((?:\\[()<>@,;:\\"/\[\]?=]|[^"\\\r\n]|\\(?![()<>@,;:\\"/\[\]?=]))*)"'
+_PARAMETER = re.compile(rf"\s*;\s*({_TOKEN})\s*=\s*(?:({_TOKEN})|{_QUOTED})")
+
+
+def _parse_media_type(lines) -> tuple[str, dict[str, str]]:
+    """Returns the type in lower case and its parameters, or "" if the header is missing or invalid."""
+    kind, _, _ = (lines[0] if len(lines) == 1 else "").partition(";")
+    rest = lines[0][len(kind):] if kind else ""
+    kind = kind.strip().lower()
+    if not re.fullmatch(f"{_TOKEN}(/{_TOKEN})?", kind):
+        return "", {}
+    parameters = {}
+    while rest.strip() not in ("", ";"):
+        found = _PARAMETER.match(rest)
+        if not found:
+            return "", {}
+        name, value = found[1].lower(), found[2] or re.sub(r'\\([()<>@,;:\\"/\[\]?=])', r"\1", found[3] or "")
+        if parameters.setdefault(name, value) != value:
+            return "", {}
+        rest = rest[found.end():]
+    return kind, parameters
 
 
 class _Part(NamedTuple):
