@@ -107,25 +107,30 @@ func fingerprintOf(request any) (string, error) {
 
 // encodeInput returns the JSON of a named operation's input, and what it decodes to. It fails if a value is lost on the way.
 func encodeInput[In any](input In) (text string, decoded In, err error) {
-	var b strings.Builder
-	encoder := json.NewEncoder(&b)
-	encoder.SetEscapeHTML(false) // Escapes would count toward onced.MaxInput.
-	if err := encoder.Encode(&input); err != nil {
+	if text, err = inputText(&input); err != nil {
 		return "", decoded, fmt.Errorf("encoding the input: %w", err)
 	}
-	text = strings.TrimSuffix(b.String(), "\n")
 	if decoded, err = decodeInput[In](text); err != nil {
 		return "", decoded, err
 	}
 	if err := findLoss(reflect.ValueOf(&input).Elem(), reflect.ValueOf(&decoded).Elem(), "input"); err != nil {
 		return "", decoded, err
 	}
-	again, err := json.Marshal(&decoded)
-	isSame := string(again) == text || reflect.DeepEqual(exactValue(text), exactValue(string(again)))
+	again, err := inputText(&decoded)
+	isSame := again == text || reflect.DeepEqual(exactValue(text), exactValue(again))
 	if err != nil || !isSame {
 		return "", decoded, errors.New("the input changes when it is decoded from JSON, as a large integer in an interface does; use types that keep their values")
 	}
 	return text, decoded, nil
+}
+
+// inputText returns JSON without the escapes for HTML, which would count toward onced.MaxInput.
+func inputText(input any) (string, error) {
+	var b strings.Builder
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(input)
+	return strings.TrimSuffix(b.String(), "\n"), err
 }
 
 // decodeInput refuses unknown fields, because a resume would otherwise run with the zero value of a renamed one.

@@ -19,7 +19,7 @@ import (
 // the owner in the background, so that no reservation remains. The call also fails if the lease may have
 // expired before the Client received the reservation, because the operation must not start then (spec §3.3).
 func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	id, err := c.prepare(&r.ID, func() error { return r.WithDefaults().Validate() })
+	id, err := c.prepare(&r.ID, func() error { return wire.ValidateReserve(r) })
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}

@@ -56,7 +56,7 @@ func (o reserveOperation) request(id onced.ID) (onced.ReserveRequest, error) {
 		return r, err
 	}
 	r.RouteDigest = o.RouteDigest
-	return r, validateReserve(r)
+	return r, ValidateReserve(r)
 }
 
 // operations contains operations that are not decoded yet.

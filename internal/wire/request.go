@@ -62,12 +62,12 @@ func (b reserveBody) request(id onced.ID) (onced.ReserveRequest, error) {
 		Route: b.Route, Request: b.Request, Service: b.Service,
 		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step,
 		Subject: b.Subject.subject(), ObserveGuards: b.Observe, Pays: b.Pays.payment(), Operation: b.Operation}
-	return r, cmp.Or(validateReserve(r), stored.CheckGuards(r.Subject), stored.CheckOrder(r.Pays))
+	return r, cmp.Or(ValidateReserve(r), stored.CheckGuards(r.Subject), stored.CheckOrder(r.Pays))
 }
 
-// validateReserve validates r with its defaults. It skips the fingerprint of a named operation's input, which is expensive
+// ValidateReserve validates r with its defaults. It skips the fingerprint of a named operation's input, which is expensive
 // and always valid. The Keeper computes it.
-func validateReserve(r onced.ReserveRequest) error {
+func ValidateReserve(r onced.ReserveRequest) error {
 	call := r.Operation
 	if call != nil {
 		r.Operation = &onced.Call{Name: call.Name}
