@@ -94,12 +94,14 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	meta.advanceMemory()
 	tx.PutMeta(meta)
 	results := make([]Result, len(e.Commands))
+	var held heldResponses
 	for i, c := range e.Commands {
 		var err error
 		if results[i], err = Step(sum, index, c); err != nil {
 			return nil, fmt.Errorf("applying command %d of entry %d: %w", i, index, err)
 		}
 		sum.addOutcome(results[i].Outcome)
+		results[i] = held.limit(results[i])
 	}
 	if meta = tx.Meta(); meta.Routes != routes {
 		sum.add(meta.Routes.Append(append(sum.buf[:0], 'g')))

@@ -130,6 +130,25 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome(%d)", uint32(o))
 }
 
+// heldResponses counts the bytes of stored responses in the results of one entry. A small entry can have a thousand retries.
+type heldResponses int
+
+// limit counts a result. Past the limit, it drops a large response, and tells the caller of a replay to try again.
+func (h *heldResponses) limit(r Result) Result {
+	const large, maxHeld = 4 << 10, 4 << 20
+	switch {
+	case r.Row == nil || len(r.Row.Response) <= large:
+	case *h < maxHeld:
+		*h += heldResponses(len(r.Row.Response))
+	case r.Outcome == OutcomeReplayed:
+		return Result{Outcome: OutcomeLate, Now: r.Now}
+	default:
+		r.Row = new(*r.Row)
+		r.Row.Response = nil
+	}
+	return r
+}
+
 // Nodes send each other the details of a result only as a Row. These functions return one for the outcomes that have no record.
 
 func resultWithID(id onced.ID) *Row {

@@ -33,8 +33,9 @@ type Table struct {
 
 	state atomic.Pointer[tableState] // changes after the batch that contains it is committed
 
-	pageReads chan struct{} // has an element for each page that List is reading
-	turns     chan struct{} // has an element for each turn; see TakeTurn
+	pageReads     chan struct{} // has an element for each page that List is reading
+	turns         chan struct{} // has an element for each turn; see TakeTurn
+	responseReads chan struct{} // see fewResponses
 
 	checkpoints atomic.Uint64 // the number of checkpoints so far, for their names
 	rewrites    atomic.Uint64 // the same for the files that were encrypted again
@@ -212,6 +213,7 @@ func openTable(f files, o dbOptions) (*Table, error) {
 	}
 	t := &Table{files: f, opts: o, db: d, writer: new(batchWriter)}
 	t.pageReads, t.turns = make(chan struct{}, maxReaders), make(chan struct{}, maxReaders)
+	t.responseReads = make(chan struct{}, maxReaders)
 	t.state.Store(&state)
 	return t, nil
 }
@@ -379,10 +381,26 @@ func (t *Table) close() error {
 // Row returns a record's row, or nil if there is none. It may be newer than Applied.
 func (t *Table) Row(id onced.ID) (row *fsm.Row, err error) {
 	err = t.use(func(d *db) (err error) {
-		row, err = readLatest(d, id, readRow)
+		row, err = readLatest(d, id, func(from source, id onced.ID) (*fsm.Row, error) {
+			return readRow(fewResponses{from, t.responseReads}, id)
+		})
 		return err
 	})
 	return row, err
+}
+
+// fewResponses reads only a few detached responses at a time, because no budget can count one before its size is known.
+type fewResponses struct {
+	source
+	reads chan struct{}
+}
+
+func (f fewResponses) get(key []byte, read func([]byte) error) error {
+	if key[0] == spaceResponse {
+		f.reads <- struct{}{}
+		defer func() { <-f.reads }()
+	}
+	return f.source.get(key, read)
 }
 
 // Counts returns a tenant's counts.

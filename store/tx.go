@@ -30,6 +30,8 @@ type Tx struct {
 	sessions map[string]*txSession
 	memos    map[string][]txMemo // only those that were written, by name
 
+	responseBytes int // of the large responses that were read
+
 	// The writes in order, so that a batch does not depend on the order of a map.
 	putRows     []*txRow
 	putCancels  []*txCancel
@@ -104,10 +106,18 @@ func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 			return nil, err
 		}
 	}
+	if r.old != nil && len(r.old.Response) > maxInlineResponse {
+		if tx.responseBytes += len(r.old.Response); tx.responseBytes > maxTxResponseBytes {
+			return r.old, nil
+		}
+	}
 	r.row = r.old
 	tx.rows[id] = r
 	return r.row, nil
 }
+
+// maxTxResponseBytes limits the large responses that a transaction keeps only because it has read them.
+const maxTxResponseBytes = 16 << 20
 
 // Close does nothing, because a transaction holds no resources. It remains for programs that call it.
 func (tx *Tx) Close() error { return nil }

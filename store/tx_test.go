@@ -160,3 +160,31 @@ func TestConcurrentWritesDoNotShareSpace(t *testing.T) {
 		t.Error("the claim outlasts its write")
 	}
 }
+
+// TestTxKeepsFewLargeResponses also verifies that a row that was not kept can still be deleted.
+func TestTxKeepsFewLargeResponses(t *testing.T) {
+	const rows = 20
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	commit(t, table, 1, func(tx *Tx) {
+		tx.PutMeta(fsm.Meta{RaisedLevel: fsm.Version, ClusterID: "c"})
+		for i := range uint64(rows) {
+			tx.PutRow(keyOf(i), nil, completed(i+1, 100, strings.Repeat("x", 1<<20)))
+		}
+	})
+	commit(t, table, 2, func(tx *Tx) {
+		var last *fsm.Row
+		for i := range uint64(rows) {
+			var err error
+			if last, err = tx.Row(keyOf(i)); err != nil || len(last.Response) != 1<<20 {
+				t.Fatalf("row %d: %v", i, err)
+			}
+		}
+		if len(tx.rows) != 16 {
+			t.Errorf("the transaction keeps %d rows", len(tx.rows))
+		}
+		tx.PutRow(keyOf(rows-1), last, nil)
+	})
+	if row, err := table.Row(keyOf(rows - 1)); row != nil || err != nil {
+		t.Errorf("the deleted row exists, or has the error %v", err)
+	}
+}
