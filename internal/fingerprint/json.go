@@ -109,7 +109,7 @@ func (e *encoder) value(marks *pointers, depth int) bool {
 // unquote returns the text of a JSON string. It is valid until the next call to scratch. unquote returns false if the text
 // is invalid Unicode.
 func (e *encoder) unquote(literal jsontext.Value) ([]byte, bool) {
-	text, err := jsontext.AppendUnquote(e.scratch(), literal)
+	text, err := jsontext.AppendUnquote(e.scratch(len(literal)), literal)
 	return text, err == nil
 }
 
@@ -180,7 +180,8 @@ func (e *encoder) encodeObject(start int, members []member) bool {
 			count++
 		}
 	}
-	sorted := binary.AppendUvarint(append(e.scratch(), tagObject), uint64(count))
+	sorted := e.scratch(1 + binary.MaxVarintLen64 + len(e.out) - start)
+	sorted = binary.AppendUvarint(append(sorted, tagObject), uint64(count))
 	for _, m := range members {
 		sorted = append(sorted, e.out[m.start:m.end]...)
 	}
@@ -194,10 +195,10 @@ func (e *encoder) name(m member) []byte {
 	return name[:size]
 }
 
-// scratch returns an empty slice with room for any part of the encoding. It is valid until the next call.
-func (e *encoder) scratch() []byte {
-	if e.spare == nil {
-		e.spare = make([]byte, 0, cap(e.out))
+// scratch returns an empty slice with room for n bytes. It is valid until the next call.
+func (e *encoder) scratch(n int) []byte {
+	if n > cap(e.spare) {
+		e.spare = make([]byte, 0, n+n/8+256) // The enclosing object is often only a little longer.
 	}
 	return e.spare[:0]
 }
