@@ -1,10 +1,15 @@
 package gateway
 
 import (
+	"bytes"
+	"fmt"
 	"io"
 	"net/http"
+	"sync/atomic"
+	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/intake"
 	"github.com/onced/onced/internal/protect"
 )
@@ -19,28 +24,61 @@ type budgets struct {
 	replays intake.Budget // stored responses
 	edited  intake.Budget // replays that were decoded or changed
 	work    intake.Budget // decoding and comparing, which never wait for a client
+
+	unprotected atomic.Int64 // the number of such requests
+}
+
+// checkSizes returns an error if a route allows a body that is too large for the memory of the process.
+func (g *Gateway) checkSizes(settings *routes.Settings) error {
+	for _, p := range settings.Policies {
+		if err := intake.CheckSize(p.MaxRequest, intake.RequestFactor, g.Memory); err != nil {
+			return fmt.Errorf("gateway: max_request of the route %q: %w", p.Match, err)
+		}
+		if err := intake.CheckSize(p.MaxResponse, intake.ResponseFactor, g.Memory); err != nil && g.InNode {
+			return fmt.Errorf("gateway: max_response of the route %q: %w", p.Match, err)
+		}
+	}
+	return nil
 }
 
 // limitMemory divides the memory of the process.
 func (g *Gateway) limitMemory(cfg *activeConfig) {
 	bodies, shared := cfg.BodyMemory, cfg.Account.Single()
 	if cfg.source.MaxBodyMemory == "" && g.Memory > 0 {
-		safe := g.Memory / 4
-		if g.InNode { // The table's cache needs a quarter too.
-			safe /= 2
-		}
-		for _, p := range cfg.Policies {
-			safe = max(safe, 2*p.MaxRequest) // A compressed body counts twice.
-		}
-		bodies = min(bodies, safe)
+		bodies = min(bodies, g.Memory/8)
 	}
 	g.bodies.SetLimit(bodies, shared)
 	g.delayed.SetLimit(bodies/2, shared)
-	for _, b := range []*intake.Budget{&g.replays, &g.edited, &g.work} {
-		b.SetLimit(g.Memory/16, shared)
+	g.replays.SetLimit(g.Memory/16, shared)
+	g.edited.SetLimit(g.Memory/16, shared)
+	g.work.SetLimit(g.Memory/16, true) // so that a large body counts whole
+	responses := g.Memory / 16
+	if g.InNode { // The table copies them too.
+		responses /= 2
 	}
-	g.arrived.SetLimit(g.Memory/32, shared)
-	g.results.SetLimit(g.Memory/32, shared)
+	g.arrived.SetLimit(responses/2, shared)
+	g.results.SetLimit(responses/2, shared)
+}
+
+// enterUnprotected counts an unprotected request until leaveUnprotected, and reports whether it may start.
+// Streams can last forever, so they must leave a quarter of the port's connections to protected requests.
+func (g *Gateway) enterUnprotected() bool {
+	limit := g.Memory / intake.ConnectionBytes * 3 / 4
+	if g.unprotected.Add(1) <= limit || g.Memory == 0 {
+		return true
+	}
+	g.Meter.Overloaded("", "memory")
+	if g.logLimit.due("", "unprotected requests") {
+		g.Logger.Warn("gateway: refusing unprotected requests, because too many are open; give the gateway more memory",
+			"limit", limit)
+	}
+	return false
+}
+
+func (g *Gateway) leaveUnprotected() { g.unprotected.Add(-1) }
+
+var errTooManyUnprotected = &onced.Problem{
+	Code: onced.CodeUnavailable, RetryAfter: time.Second, Detail: "too many requests are open; nothing was started",
 }
 
 // holds are what an operation has in the budgets until it ends.
@@ -103,38 +141,45 @@ func (o *operation) awaitResult(n int64) {
 
 // readResult reads the body of the service's response, but at most one byte more than max_response.
 func (o *operation) readResult(resp *http.Response, source io.Reader, timeout *timeout) ([]byte, error) {
-	limit := o.policy.MaxResponse + 1
-	counted := &countedResult{Reader: source, o: o, timeout: timeout, length: limit}
+	length := o.policy.MaxResponse + 1
+	source = io.LimitReader(source, length)
 	if resp.ContentLength >= 0 {
-		counted.length = min(limit, resp.ContentLength)
+		length = min(length, resp.ContentLength)
 	}
 	o.holds.arrived = o.newHold(&o.g.arrived)
-	body, err := io.ReadAll(io.LimitReader(counted, limit))
-	if o.holds.result.Bytes() > 0 {
-		o.holds.result.Set(len(body))
-		o.holds.arrived.Release()
+	start, err := io.ReadAll(&countedResult{Reader: source, hold: &o.holds.arrived})
+	if err != intake.ErrNoMemory {
+		return start, err
 	}
-	return body, err
+
+	timeout.pause()
+	o.awaitResult(length)
+	timeout.resume()
+	// A growing buffer would take more than twice the length.
+	body := bytes.NewBuffer(append(make([]byte, 0, length+bytes.MinRead), start...))
+	o.holds.arrived.Release()
+	_, err = body.ReadFrom(source)
+	if 2*int64(body.Len()) < length {
+		body = bytes.NewBuffer(bytes.Clone(body.Bytes()))
+	}
+	o.holds.result.Set(body.Cap())
+	return body.Bytes(), err
 }
 
 // countedResult counts a response while it arrives, so that a slow one takes no more memory from others than it uses.
 type countedResult struct {
 	io.Reader
-	o            *operation
-	timeout      *timeout
-	read, length int64 // length is the most that can be read
+	hold *intake.Hold
+	read int64
 }
 
-// Read implements io.Reader.
+// Read implements io.Reader. It returns intake.ErrNoMemory with the first bytes that do not fit.
 func (r *countedResult) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	r.read += int64(n)
-	holds := &r.o.holds
-	isCounted := r.read <= intake.Small || holds.result.Bytes() > 0
-	if !isCounted && !holds.arrived.TryAdd(r.read-holds.arrived.Bytes()) {
-		r.timeout.pause()
-		r.o.awaitResult(r.length)
-		r.timeout.resume()
+	fits := r.read <= intake.Small || r.hold.TryAdd(r.read-r.hold.Bytes())
+	if !fits && err == nil {
+		err = intake.ErrNoMemory
 	}
 	return n, err
 }

@@ -74,23 +74,44 @@ func TestResponseCountsAsItArrives(t *testing.T) {
 
 func TestDefaultOfMaxBodyMemory(t *testing.T) {
 	for _, c := range []struct {
-		deps    Deps
-		config  Config
-		request string
-		want    int64 // MiB
+		deps   Deps
+		config Config
+		want   int64 // MiB
 	}{
 		{want: 256},
 		{deps: Deps{Memory: 8 << 30}, want: 256},
-		{deps: Deps{Memory: 512 << 20}, want: 128},
-		{deps: Deps{Memory: 512 << 20, InNode: true}, want: 64},
-		{deps: Deps{Memory: 512 << 20}, request: "100MiB", want: 200},
+		{deps: Deps{Memory: 512 << 20}, want: 64},
 		{deps: Deps{Memory: 512 << 20}, config: Config{MaxBodyMemory: "300MiB"}, want: 300},
 	} {
 		c.config.Tenant = "header:X-Account"
-		c.config.Routes = []Route{{Match: "POST /charge", MaxRequest: routes.Size(c.request)}}
+		c.config.Routes = []Route{{Match: "POST /charge"}}
 		gw := startGatewayWith(t, startBlockingUpstream(t).upstream, c.config, c.deps)
 		if h := (intake.Hold{Budget: &gw.g.bodies}); !h.Fits(c.want<<20) || h.Fits(c.want<<20+1) {
 			t.Errorf("the limit is not %d MiB with %d bytes of memory", c.want, c.deps.Memory)
+		}
+	}
+}
+
+func TestSizesMustFitTheMemory(t *testing.T) {
+	for _, c := range []struct {
+		memory int64 // MiB
+		route  Route
+		want   string
+	}{
+		{512, Route{MaxRequest: "32MiB", MaxResponse: "4MiB"}, ""},
+		{512, Route{MaxRequest: "33MiB"}, `max_request of the route "POST /charge"`},
+		{512, Route{MaxResponse: "8MiB"}, "use at most 4MiB"},
+		{0, Route{MaxRequest: "200MiB", MaxResponse: "8MiB"}, ""},
+		{64, Route{}, ""},
+	} {
+		c.route.Match = "POST /charge"
+		g := &Gateway{Memory: c.memory << 20, InNode: true}
+		settings, err := routes.Compile(Config{Upstream: "http://shop", Tenant: "header:X-Account", Routes: []Route{c.route}}, nil)
+		if err == nil {
+			err = g.checkSizes(settings)
+		}
+		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

@@ -54,6 +54,9 @@ func (g *Gateway) notify(ctx context.Context, refused []routelist.RouteClaim, pu
 // compile returns a configuration that is ready for activate.
 func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
 	settings, err := routes.Compile(c, secret)
+	if err == nil {
+		err = g.checkSizes(settings)
+	}
 	if err != nil {
 		return nil, err
 	}

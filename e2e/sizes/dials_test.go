@@ -55,7 +55,7 @@ func TestConnectionsToASlowNode(t *testing.T) {
 	s.measure(func() { s.sendCrowd(payments, sameKey) })
 	t.Logf("%s: %d connections, peak %d MiB, CPU time %.2f s",
 		g.Name, connections.Load(), s.peak(g)>>20, s.cpuTime(g).Seconds())
-	if n := connections.Load(); n > 400 { // Each first try can have one, because it may be a replay.
+	if n := connections.Load(); n > int64(200**scale+200) { // Each first try can have one, because it may be a replay.
 		t.Errorf("the gateway has opened %d connections", n)
 	}
 	slow.Store(false)

@@ -3,12 +3,14 @@
 package sizes
 
 import (
+	"bufio"
 	"bytes"
 	"compress/gzip"
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -18,6 +20,8 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/e2e/internal/rig"
 	"github.com/onced/onced/internal/harness"
+	"github.com/onced/onced/internal/intake"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // These tests send many large requests at once, or ask for many large responses.
@@ -149,7 +153,7 @@ func TestSlowDuplicates(t *testing.T) {
 	<-started
 	c := crowd{clients: 500, input: sameInput(crowdRequest("POST /large", "k", 0)), slow: true}
 	s.measure(func() {
-		s.bothGateways(c, "200", "waiting", sameKey)
+		s.bothGateways(c, "200", "waiting", sameKey, "409", "cut")
 		if reply := <-first; reply.Body != megabyteOfJSON {
 			t.Errorf("the first request: %.300s", reply)
 		}
@@ -168,7 +172,7 @@ func TestSlowClientsOfTheAPI(t *testing.T) {
 	s := startLargeSite(t)
 	s.storeLargeRecord()
 	c := crowd{addr: s.node.API, clients: 900, input: func(i int) string { return inputs[i%3] }, slow: true}
-	s.measureWithLarge(func() { s.sendCrowd(c, "200", "waiting", sameKey) })
+	s.measureWithLarge(func() { s.sendCrowd(c, "200", "waiting", sameKey, "cut") })
 }
 
 // TestBurstOfReplays verifies that fast clients wait for memory, and are not refused.
@@ -233,11 +237,12 @@ func TestManyLargeResults(t *testing.T) {
 	s.measure(func() { s.bothGateways(c, allowed...) })
 }
 
-// TestLargestResults has responses near the highest max_response, which a node copies several times while it stores them.
+// TestLargestResults has responses near the highest max_response for the memory.
+// A node copies them several times while it stores them.
 func TestLargestResults(t *testing.T) {
-	invoice := strings.Repeat(megabyteOfJSON, 7)
+	invoice := strings.Repeat(megabyteOfJSON, 4)
 	service := func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, invoice) }
-	s := startSite(t, service, nil, harness.Settings{"match": "POST /invoice", "max_response": "8MiB"})
+	s := startSite(t, service, nil, harness.Settings{"match": "POST /invoice", "max_response": "4MiB"})
 	c := crowd{addr: s.node.Gateway, clients: 100, input: func(i int) string {
 		return strings.Replace(crowdRequest("POST /invoice", fmt.Sprint(i), 0), "acme", fmt.Sprint("customer-", i), 1)
 	}}
@@ -258,10 +263,16 @@ func TestSlowClientsOfResults(t *testing.T) {
 
 func TestCompressedRequests(t *testing.T) {
 	s := startSite(t, serveLarge, nil, harness.Settings{"match": "POST /small", "max_request": "32MiB"})
-	body := gzipOf(`"` + strings.Repeat("a", 30<<20) + `"`)
-	head := crowdRequest("POST /small", "NEW", len(body), "Content-Encoding: gzip")
-	c := crowd{clients: 40, input: sameInput(head), rest: body}
-	s.measure(func() { s.bothGateways(c, "200", sameKey) })
+	for _, body := range []string{
+		gzipOf(`"` + strings.Repeat("a", 30<<20) + `"`),
+		gzipOf(`{"items":[` + strings.Repeat(`{"a":1},`, 2<<20) + `0]}`),
+	} {
+		head := crowdRequest("POST /small", fmt.Sprint(len(body), "-NEW"), len(body), "Content-Encoding: gzip")
+		c := crowd{clients: 40, rest: body, input: func(i int) string {
+			return strings.Replace(head, "X-Account: acme", fmt.Sprint("X-Account: a", i%8), 1)
+		}}
+		s.measure(func() { s.bothGateways(c, "200", sameKey) })
+	}
 }
 
 func TestManyLargeFingerprints(t *testing.T) {
@@ -326,5 +337,36 @@ func TestSlowRedisClients(t *testing.T) {
 			}
 			s.measureWithLarge(func() { s.sendCrowd(c, fmt.Sprint("$", len(megabyteOfJSON)), "waiting", "-TRYAGAIN") })
 		})
+	}
+}
+
+// TestManyEventStreams has more unprotected streams than the gateways have connections.
+func TestManyEventStreams(t *testing.T) {
+	s := startSite(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}, nil)
+	for _, p := range []*harness.Node{s.node, s.gateway} {
+		var streams []net.Conn
+		results := map[string]int{}
+		s.measure(func() {
+			for range testenv.MemoryCap/intake.ConnectionBytes + 100 {
+				conn, err := net.Dial("tcp", p.Gateway)
+				s.cluster.Must(err)
+				streams = append(streams, conn)
+				conn.SetDeadline(time.Now().Add(rig.Timeout))
+				io.WriteString(conn, crowdRequest("GET /events", "k", 0))
+				result, err := crowd{slow: true}.receive(bufio.NewReader(conn))
+				s.cluster.Must(err)
+				results[result]++
+			}
+		})
+		if results["200"] != 3072 || results[sameKey] != len(streams)-3072 {
+			t.Errorf("%s: %v", p.Name, results)
+		}
+		for _, conn := range streams {
+			conn.Close()
+		}
 	}
 }

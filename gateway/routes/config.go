@@ -137,8 +137,8 @@ type Route struct {
 	// Whether the route [stores only the status](#store-only-the-status) of a response, without the body and the headers.
 	// Default: `false`.
 	OmitResponse bool `yaml:"omit_response"`
-	// The largest request body, before and after decoding, up to 1 GiB. A larger request gets `413`, and reserves no key.
-	// Default: `1MiB`.
+	// The largest request body, before and after decoding, up to 1 GiB and 1/16 of the [memory](performance.md#memory).
+	// A larger request gets `413`, and reserves no key. Default: `1MiB`.
 	MaxRequest Size `yaml:"max_request"`
 	// The largest response that the cluster stores, up to 8 MiB. See [large responses](#large-responses). Default: `1MiB`.
 	MaxResponse Size `yaml:"max_response"`

@@ -2,6 +2,7 @@ package intake
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -18,6 +19,27 @@ import (
 
 // Small is the size up to which a caller never waits. Its connection costs about as much.
 const Small = 16 << 10
+
+// ConnectionBytes is the usable memory for which an HTTP port can have one connection. That is about twice what a
+// connection needs while the longest possible headers arrive.
+const ConnectionBytes = 128 << 10
+
+// The usable memory must be this many times the largest request or response, because onced copies each several times.
+const (
+	RequestFactor  = 16
+	ResponseFactor = 128
+)
+
+// CheckSize returns an error if one body of that size could exhaust the usable memory, which can be 0.
+// It always accepts the default of 1 MiB.
+func CheckSize(size, factor, memory int64) error {
+	limit := max(memory/factor>>20, 1)
+	if memory == 0 || size <= limit<<20 {
+		return nil
+	}
+	return fmt.Errorf("%d bytes are more than 1/%d of the usable memory; use at most %dMiB, or give this process more memory",
+		size, factor, limit)
+}
 
 // ErrNoMemory is the problem for a caller that has waited in vain. The key may have been used, so it must not change.
 var ErrNoMemory error = &onced.Problem{
@@ -37,6 +59,7 @@ type Budget struct {
 	shared      bool
 	byTenant    map[string]int64
 	duplicates  map[onced.ID]int // see Join
+	joined      int64            // the same for all keys
 	waiting     []*Hold          // in the order of their arrival
 }
 

@@ -206,3 +206,22 @@ func TestOnlyFewDuplicatesWaitInTheTable(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitersLeaveConnectionsForHolders(t *testing.T) {
+	var n Node
+	n.SetMemory(8 * ConnectionBytes)
+	var leave func()
+	for i, want := range []time.Duration{time.Minute, time.Minute, time.Minute, time.Minute, 0, 0} {
+		left, done := n.Replies.Join(t.Context(), onced.ID{Key: "k"}, time.Minute)
+		if left != want {
+			t.Fatalf("call %d has %s left, want %s", i, left, want)
+		}
+		if left > 0 {
+			leave = done
+		}
+	}
+	leave()
+	if left, _ := n.Replies.Join(t.Context(), onced.ID{Key: "k"}, time.Minute); left != time.Minute {
+		t.Errorf("after one has left, the next call has %s left", left)
+	}
+}

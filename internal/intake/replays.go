@@ -39,18 +39,38 @@ func (h *Hold) Load[T any](
 // Join admits a call that can wait for the operation of a key, and returns the rest of its wait. The caller must call
 // leave when it has its result. All such calls read the response when the operation ends, before its size is known.
 // So only a few wait in the table, and the others wait here.
+//
+// If too many calls have joined, a call gets no wait. They could take the connection that the operation needs to end.
 func (b *Budget) Join(ctx context.Context, id onced.ID, wait time.Duration) (left time.Duration, leave func()) {
 	const maxDuplicates = 32
+	if wait <= 0 {
+		return 0, func() {}
+	}
+	if !b.countJoined(1) {
+		wait = 0
+	}
 	for wait > 0 && ctx.Err() == nil {
 		if b.countDuplicates(id, 1) <= maxDuplicates {
-			return wait, func() { b.countDuplicates(id, -1) }
+			return wait, func() {
+				b.countDuplicates(id, -1)
+				b.countJoined(-1)
+			}
 		}
 		b.countDuplicates(id, -1)
 		pause := min(wait, time.Duration(10+rand.N(40))*time.Millisecond)
 		time.Sleep(pause)
 		wait -= pause
 	}
+	b.countJoined(-1)
 	return 0, func() {}
+}
+
+// countJoined reports whether the calls in Join are within their limit, which amounts to half of a port's connections.
+func (b *Budget) countJoined(change int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.joined += change
+	return b.limit == 0 || b.joined*Small <= b.limit
 }
 
 func (b *Budget) countDuplicates(id onced.ID, change int) int {

@@ -6,14 +6,12 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/onced/onced/internal/intake"
 )
 
-// Each port can have one connection for each connectionBytes of usable memory, and one silent connection for each
-// silentBytes. That is about twice what a connection needs while the longest possible headers arrive.
-const (
-	connectionBytes = 128 << 10
-	silentBytes     = 256 << 10
-)
+// silentBytes lets half of the connections be silent.
+const silentBytes = 2 * intake.ConnectionBytes
 
 // minSilence is how long a connection can go without a complete request before it must make room.
 const minSilence = time.Second
@@ -61,7 +59,7 @@ func (l *connectionLimit) track(conn net.Conn, state http.ConnState) {
 func (l *connectionLimit) makeRoom() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	needed := max(int64(len(l.open))*connectionBytes, int64(l.silent.Len())*silentBytes)
+	needed := max(int64(len(l.open))*intake.ConnectionBytes, int64(l.silent.Len())*silentBytes)
 	if l.memory == 0 || needed < l.memory {
 		return true
 	}

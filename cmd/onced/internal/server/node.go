@@ -186,6 +186,9 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	if err != nil {
 		return nil, cli.Refuse(err)
 	}
+	if err := intake.CheckSize(int64(s.settings.MaxResponseBytes), intake.ResponseFactor, usableMemory()); err != nil {
+		return nil, cli.Refuse(fmt.Errorf("max_response_bytes: %w", err))
+	}
 	c := cluster.Config{
 		CacheBytes:       cache,
 		BackupsOnDisk:    backupsOnDataDisk(s.settings.BackupDir, s.settings.DataDir, int(s.settings.BackupKeep)),
