@@ -117,17 +117,19 @@ func (s *site) payUntil(stop <-chan struct{}, through *harness.Node) {
 	}
 }
 
-// pay sends a payment. At a larger scale, more new keys can arrive than a node can store, so it retries after that refusal.
+// pay sends a payment. At a larger scale, more new keys can arrive than a node can store, and
+// a new connection can replace this one while it is idle. So it retries in those cases.
 func (s *site) pay(through *harness.Node, path, key, body string) rig.Reply {
 	for {
 		r, _ := http.NewRequest(http.MethodPost, "http://"+through.Gateway+path, strings.NewReader(body))
 		r.Header = http.Header{"Idempotency-Key": {key}, "X-Account": {"payer"}, "Content-Type": {"application/json"}}
 		r.GetBody = nil // prevents net/http from repeating the request
 		reply := rig.SendToGateway(r)
-		if *scale == 1 || !strings.Contains(reply.Body, "more new keys arrive") {
+		mayRetry := strings.Contains(reply.Body, "more new keys arrive") || reply.Status == 0 && through.Running()
+		if *scale == 1 || !mayRetry {
 			return reply
 		}
-		s.t.Logf("%s: a payment is refused for the overload", through.Name)
+		s.t.Logf("%s: a payment is repeated after %.200s", through.Name, reply)
 		time.Sleep(time.Second)
 	}
 }

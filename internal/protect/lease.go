@@ -32,6 +32,7 @@ func (o *Operation) StartRenewing(ctx context.Context) {
 	o.stop = func() {
 		cancel()
 		if first.Stop() {
+			k.Operation = nil // Go can keep a stopped timer until it is due, and with it the request and the response.
 			close(ended)
 		}
 		<-ended
