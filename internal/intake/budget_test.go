@@ -3,9 +3,12 @@ package intake
 import (
 	"errors"
 	"net"
+	"runtime"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/testenv"
@@ -223,5 +226,25 @@ func TestWaitersLeaveConnectionsForHolders(t *testing.T) {
 	leave()
 	if left, _ := n.Replies.Join(t.Context(), onced.ID{Key: "k"}, time.Minute); left != time.Minute {
 		t.Errorf("after one has left, the next call has %s left", left)
+	}
+}
+
+func TestWatchDoesNotKeepItsCaller(t *testing.T) {
+	type caller struct{ hold Hold }
+	var callers []weak.Pointer[caller]
+	for range 100 {
+		for range 10 { // Go removes stopped timers only if they are a large share of all.
+			defer time.AfterFunc(time.Minute, func() {}).Stop()
+		}
+		c := &caller{Hold{Budget: new(Budget), credit: time.Hour}}
+		c.hold.Set(1 << 20)
+		if err := c.hold.Watch(func() error { return nil }, nil); err != nil {
+			t.Fatal(err)
+		}
+		callers = append(callers, weak.Make(c))
+	}
+	runtime.GC()
+	if i := slices.IndexFunc(callers, func(c weak.Pointer[caller]) bool { return c.Value() != nil }); i >= 0 {
+		t.Errorf("caller %d is still in memory", i)
 	}
 }

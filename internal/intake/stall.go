@@ -24,7 +24,9 @@ func (h *Hold) Watch(move func() error, setDeadline func(time.Time) error) error
 		return move()
 	}
 	moved, isCut := make(chan struct{}), make(chan bool, 1)
-	timer := time.AfterFunc(stallTime+h.credit, func() { isCut <- h.cutWhenNeeded(moved, setDeadline) })
+	// h is a field of its caller, whose bodies must not stay in memory with the stopped timer.
+	watched := &Hold{Budget: h.Budget, Tenant: h.Tenant}
+	timer := time.AfterFunc(stallTime+h.credit, func() { isCut <- watched.cutWhenNeeded(moved, setDeadline) })
 	err := move()
 	close(moved)
 	if !timer.Stop() && <-isCut {
