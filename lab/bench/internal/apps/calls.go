@@ -94,9 +94,9 @@ func read(path string, responseBytes int) call {
 		for i := 0; err == nil && i < storedKeys; i++ {
 			err = store(i)
 		}
-		const shortestRecord = 150
+		const shortest = 80 // a history of 1.3.0
 		return func(i int) error {
-			return v.fetch("GET", strings.Replace(path, "{key}", v.keys.Key(i%storedKeys), 1), "", atLeast(shortestRecord))
+			return v.fetch("GET", strings.Replace(path, "{key}", v.keys.Key(i%storedKeys), 1), "", atLeast(shortest))
 		}, err
 	}
 }
