@@ -130,7 +130,8 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome(%d)", uint32(o))
 }
 
-// heldResponses counts the bytes of stored responses in the results of one entry. A small entry can have a thousand retries.
+// heldResponses counts the bytes of stored responses in the results of one entry.
+// Retries are small, so one entry can ask for a thousand responses.
 type heldResponses int
 
 // limit counts a result. Past the limit, it drops a large response, and tells the caller of a replay to try again.

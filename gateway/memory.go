@@ -15,7 +15,7 @@ import (
 )
 
 // budgets limit the memory of the requests in flight.
-// A request that holds one budget waits only for a budget further down, which prevents deadlocks.
+// A request that holds one budget waits only for one that is listed after it, which prevents deadlocks.
 type budgets struct {
 	bodies  intake.Budget // of requests, and the copies of event streams and observed bodies: max_body_memory
 	delayed intake.Budget // the requests that a breaker delays, whose bodies also count in bodies
@@ -25,7 +25,7 @@ type budgets struct {
 	edited  intake.Budget // replays that were decoded or changed
 	work    intake.Budget // decoding and comparing, which never wait for a client
 
-	unprotected atomic.Int64 // the number of such requests
+	unprotected atomic.Int64 // the number of unprotected requests in flight
 }
 
 // checkSizes returns an error if a route allows a body that is too large for the memory of the process.

@@ -116,7 +116,7 @@ func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 	return r.row, nil
 }
 
-// maxTxResponseBytes limits the large responses that a transaction keeps only because it has read them.
+// maxTxResponseBytes limits the responses that a transaction caches. It reads further ones again each time.
 const maxTxResponseBytes = 16 << 20
 
 // Close does nothing, because a transaction holds no resources. It remains for programs that call it.

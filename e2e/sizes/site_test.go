@@ -117,8 +117,8 @@ func (s *site) payUntil(stop <-chan struct{}, through *harness.Node) {
 	}
 }
 
-// pay sends a payment. At a larger scale, more new keys can arrive than a node can store, and
-// a new connection can replace this one while it is idle. So it retries in those cases.
+// pay sends a payment. At a larger scale, it retries if the node is overloaded or the connection fails.
+// The gateway closes idle connections there to make room for the crowd.
 func (s *site) pay(through *harness.Node, path, key, body string) rig.Reply {
 	for {
 		r, _ := http.NewRequest(http.MethodPost, "http://"+through.Gateway+path, strings.NewReader(body))

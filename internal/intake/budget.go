@@ -59,7 +59,7 @@ type Budget struct {
 	shared      bool
 	byTenant    map[string]int64
 	duplicates  map[onced.ID]int // see Join
-	joined      int64            // the same for all keys
+	joined      int64            // the calls in Join, for all keys
 	waiting     []*Hold          // in the order of their arrival
 }
 
