@@ -60,26 +60,25 @@ func (g *Gateway) limitMemory(cfg *activeConfig) {
 	g.results.SetLimit(responses/2, shared)
 }
 
-// enterUnprotected counts an unprotected request until leaveUnprotected, and reports whether it may start.
-// Streams can last forever, so they must leave a quarter of the port's connections to protected requests.
-func (g *Gateway) enterUnprotected() bool {
+// enterUnprotected counts an unprotected or observed request, or refuses it. If it returns true, the caller must call
+// leaveUnprotected. Streams can last forever, so they must leave a quarter of the port's connections to protected requests.
+func (g *Gateway) enterUnprotected(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) bool {
 	limit := g.Memory / intake.ConnectionBytes * 3 / 4
 	if g.unprotected.Add(1) <= limit || g.Memory == 0 {
 		return true
 	}
+	g.leaveUnprotected()
 	g.Meter.Overloaded("", "memory")
 	if g.logLimit.due("", "unprotected requests") {
 		g.Logger.Warn("gateway: refusing unprotected requests, because too many are open; give the gateway more memory",
 			"limit", limit)
 	}
+	problem := onced.Problemf(onced.CodeUnavailable, "too many requests are open; nothing was started")
+	g.refuse(w, r, cfg, match, retryAfter(problem, time.Second))
 	return false
 }
 
 func (g *Gateway) leaveUnprotected() { g.unprotected.Add(-1) }
-
-var errTooManyUnprotected = &onced.Problem{
-	Code: onced.CodeUnavailable, RetryAfter: time.Second, Detail: "too many requests are open; nothing was started",
-}
 
 // holds are what an operation has in the budgets until it ends.
 type holds struct{ body, arrived, result, replay intake.Hold }

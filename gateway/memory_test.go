@@ -101,6 +101,7 @@ func TestSizesMustFitTheMemory(t *testing.T) {
 		{512, Route{MaxRequest: "32MiB", MaxResponse: "4MiB"}, ""},
 		{512, Route{MaxRequest: "33MiB"}, `max_request of the route "POST /charge"`},
 		{512, Route{MaxResponse: "8MiB"}, "use at most 4MiB"},
+		{960, Route{MaxResponse: "8MiB"}, ""},
 		{0, Route{MaxRequest: "200MiB", MaxResponse: "8MiB"}, ""},
 		{64, Route{}, ""},
 	} {
@@ -114,4 +115,27 @@ func TestSizesMustFitTheMemory(t *testing.T) {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}
+}
+
+func TestOpenRequestsLeaveRoomForPayments(t *testing.T) {
+	testenv.InVirtualTime(t, func(t *testing.T) {
+		observed := Route{Match: "POST /watched", Mode: "observe"}
+		gw := startGateway(t, startBlockingUpstream(t).upstream, Deps{Memory: 512 << 20}, Route{Match: "POST /charge"}, observed)
+		others := []string{"GET /page HTTP/1.1\r\nHost: h\r\n\r\n", strings.Replace(charge("o", "x"), "/charge", "/watched", 1)}
+
+		gw.g.unprotected.Add(3072)
+		for _, request := range others {
+			gw.send(request).expect(t, 503, onced.CodeUnavailable)
+		}
+		gw.send(charge("k", "x")).expect(t, 201, "")
+
+		gw.g.leaveUnprotected()
+		for _, request := range others {
+			gw.send(request).expect(t, 201, "")
+			time.Sleep(time.Second) // until its handler has returned
+		}
+		if n := gw.g.unprotected.Load(); n != 3071 {
+			t.Errorf("%d requests count, want 3071", n)
+		}
+	})
 }

@@ -128,6 +128,10 @@ type observation struct {
 
 // observe forwards a request unchanged, and counts what would have happened if its route protected it.
 func (g *Gateway) observe(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) {
+	if !g.enterUnprotected(w, r, cfg, match) {
+		return
+	}
+	defer g.leaveUnprotected()
 	if match.Ambiguous != nil || !match.Protects(r.Header) {
 		g.forward(w, r, cfg, cfg.proxy)
 		return

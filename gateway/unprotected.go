@@ -35,11 +35,10 @@ const (
 
 // pass streams an unprotected request to the upstream and the response to the client.
 func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) {
-	defer g.leaveUnprotected()
-	if !g.enterUnprotected() {
-		g.refuse(w, r, cfg, match, errTooManyUnprotected)
+	if !g.enterUnprotected(w, r, cfg, match) {
 		return
 	}
+	defer g.leaveUnprotected()
 	if match.Policy == nil {
 		g.noteUnmatched(r, cfg)
 	} else {

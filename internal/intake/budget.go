@@ -27,7 +27,7 @@ const ConnectionBytes = 128 << 10
 // The usable memory must be this many times the largest request or response, because onced copies each several times.
 const (
 	RequestFactor  = 16
-	ResponseFactor = 128
+	ResponseFactor = 112 // allows 8 MiB on a machine with 1 GiB, of which the kernel takes a part
 )
 
 // CheckSize returns an error if one body of that size could exhaust the usable memory, which can be 0.
