@@ -28,8 +28,11 @@ type budgets struct {
 	unprotected atomic.Int64 // the number of unprotected requests in flight
 }
 
-// checkSizes returns an error if a route allows a body that is too large for the memory of the process.
-func (g *Gateway) checkSizes(settings *routes.Settings) error {
+// checkSizes returns an error if a limit is too high for the memory of the process.
+func (g *Gateway) checkSizes(c Config, settings *routes.Settings) error {
+	if err := intake.CheckSize(settings.BodyMemory, 2, g.Memory); err != nil && c.MaxBodyMemory != "" {
+		return fmt.Errorf("gateway: max_body_memory: %w", err)
+	}
 	for _, p := range settings.Policies {
 		if err := intake.CheckSize(p.MaxRequest, intake.RequestFactor, g.Memory); err != nil {
 			return fmt.Errorf("gateway: max_request of the route %q: %w", p.Match, err)

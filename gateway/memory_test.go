@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -81,7 +82,7 @@ func TestDefaultOfMaxBodyMemory(t *testing.T) {
 		{want: 256},
 		{deps: Deps{Memory: 8 << 30}, want: 256},
 		{deps: Deps{Memory: 512 << 20}, want: 64},
-		{deps: Deps{Memory: 512 << 20}, config: Config{MaxBodyMemory: "300MiB"}, want: 300},
+		{deps: Deps{Memory: 512 << 20}, config: Config{MaxBodyMemory: "256MiB"}, want: 256},
 	} {
 		c.config.Tenant = "header:X-Account"
 		c.config.Routes = []Route{{Match: "POST /charge"}}
@@ -95,21 +96,23 @@ func TestDefaultOfMaxBodyMemory(t *testing.T) {
 func TestSizesMustFitTheMemory(t *testing.T) {
 	for _, c := range []struct {
 		memory int64 // MiB
+		bodies routes.Size
 		route  Route
 		want   string
 	}{
-		{512, Route{MaxRequest: "32MiB", MaxResponse: "4MiB"}, ""},
-		{512, Route{MaxRequest: "33MiB"}, `max_request of the route "POST /charge"`},
-		{512, Route{MaxResponse: "8MiB"}, "use at most 4MiB"},
-		{960, Route{MaxResponse: "8MiB"}, ""},
-		{0, Route{MaxRequest: "200MiB", MaxResponse: "8MiB"}, ""},
-		{64, Route{}, ""},
+		{512, "256MiB", Route{MaxRequest: "32MiB", MaxResponse: "4MiB"}, ""},
+		{512, "257MiB", Route{}, "max_body_memory"},
+		{512, "", Route{MaxRequest: "33MiB"}, `max_request of the route "POST /charge"`},
+		{512, "", Route{MaxResponse: "8MiB"}, "use at most 4MiB"},
+		{960, "", Route{MaxResponse: "8MiB"}, ""},
+		{0, "", Route{MaxRequest: "200MiB", MaxResponse: "8MiB"}, ""},
+		{64, "", Route{}, ""},
 	} {
 		c.route.Match = "POST /charge"
-		g := &Gateway{Memory: c.memory << 20, InNode: true}
-		settings, err := routes.Compile(Config{Upstream: "http://shop", Tenant: "header:X-Account", Routes: []Route{c.route}}, nil)
+		config := Config{Upstream: "http://shop", Tenant: "header:X-Account", MaxBodyMemory: c.bodies, Routes: []Route{c.route}}
+		settings, err := routes.Compile(config, nil)
 		if err == nil {
-			err = g.checkSizes(settings)
+			err = (&Gateway{Memory: c.memory << 20, InNode: true}).checkSizes(config, settings)
 		}
 		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%+v: got %v", c, err)
@@ -138,4 +141,18 @@ func TestOpenRequestsLeaveRoomForPayments(t *testing.T) {
 			t.Errorf("%d requests count, want 3071", n)
 		}
 	})
+}
+
+func TestEventStreamsGetSmallBuffers(t *testing.T) {
+	for contentType, want := range map[string]int{"text/event-stream": streamPieceSize, "text/html": pieceSize} {
+		w := passWriter{ResponseWriter: httptest.NewRecorder(), onlyStatus: new(bool), stream: new(streamSigns)}
+		w.Header().Set("Content-Type", contentType)
+		w.WriteHeader(200)
+		buffers := copyBuffers{w.stream}
+		buffer := buffers.Get()
+		if len(buffer) != want {
+			t.Errorf("%s gets %d bytes, want %d", contentType, len(buffer), want)
+		}
+		buffers.Put(buffer)
+	}
 }

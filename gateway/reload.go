@@ -55,7 +55,7 @@ func (g *Gateway) notify(ctx context.Context, refused []routelist.RouteClaim, pu
 func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
 	settings, err := routes.Compile(c, secret)
 	if err == nil {
-		err = g.checkSizes(settings)
+		err = g.checkSizes(c, settings)
 	}
 	if err != nil {
 		return nil, err

@@ -70,13 +70,16 @@ func (o *operation) stream(ctx context.Context, resp *http.Response, timeout *ti
 func (o *operation) relay(body io.Reader, timeout *timeout, send func(piece []byte)) error {
 	o.client.pause()
 	timeout.resume()
-	for buffer := make([]byte, pieceSize); ; {
+	for buffer := make([]byte, streamPieceSize); ; {
 		n, err := body.Read(buffer)
 		if n > 0 {
 			timeout.pause()
 			send(buffer[:n])
 			o.client.pause()
 			timeout.resume()
+		}
+		if n == len(buffer) && n < pieceSize {
+			buffer = make([]byte, pieceSize)
 		}
 		if err == io.EOF {
 			return nil

@@ -67,10 +67,12 @@ func (g *Gateway) forward(w http.ResponseWriter, r *http.Request, cfg *activeCon
 		out.rc.EnableFullDuplex()
 		r.Body = out.body
 	}
+	buffered := *proxy
+	buffered.BufferPool = copyBuffers{out.stream}
 	if proxy == cfg.proxy {
-		g.serveUntilShutdown(out, r, proxy)
+		g.serveUntilShutdown(out, r, &buffered)
 	} else { // An observed request must finish, or its outcome would be unknown.
-		proxy.ServeHTTP(out, r)
+		buffered.ServeHTTP(out, r)
 	}
 	delete(w.Header(), http.TrailerPrefix+protect.OutcomeHeader)
 }
@@ -81,7 +83,6 @@ func (g *Gateway) newProxy(cfg *activeConfig) *httputil.ReverseProxy {
 		Rewrite:       cfg.rewrite,
 		Transport:     g.upstream,
 		FlushInterval: headerDelay,
-		BufferPool:    copyBuffers{},
 		ModifyResponse: func(r *http.Response) error {
 			r.Header.Del(protect.OutcomeHeader)
 			g.watchPassedCookie(cfg, r)
@@ -92,15 +93,23 @@ func (g *Gateway) newProxy(cfg *activeConfig) *httputil.ReverseProxy {
 	}
 }
 
-// copyBuffers is the proxy's pool of buffers.
-type copyBuffers struct{}
+// copyBuffers gives the proxy the buffer for one response, after its headers are written.
+type copyBuffers struct{ stream *streamSigns }
 
-type copyBuffer = [32 << 10]byte
+var freeCopyBuffers = sync.Pool{New: func() any { return new([pieceSize]byte) }}
 
-var freeCopyBuffers = sync.Pool{New: func() any { return new(copyBuffer) }}
+func (c copyBuffers) Get() []byte {
+	if c.stream.response.Load() {
+		return make([]byte, streamPieceSize)
+	}
+	return freeCopyBuffers.Get().(*[pieceSize]byte)[:]
+}
 
-func (copyBuffers) Get() []byte  { return freeCopyBuffers.Get().(*copyBuffer)[:] }
-func (copyBuffers) Put(b []byte) { freeCopyBuffers.Put((*copyBuffer)(b)) }
+func (copyBuffers) Put(b []byte) {
+	if len(b) == pieceSize {
+		freeCopyBuffers.Put((*[pieceSize]byte)(b))
+	}
+}
 
 // rewrite prepares an unprotected request for the upstream.
 func (cfg *activeConfig) rewrite(p *httputil.ProxyRequest) {
