@@ -63,8 +63,9 @@ func (g *Gateway) limitMemory(cfg *activeConfig) {
 	g.results.SetLimit(responses/2, shared)
 }
 
-// enterUnprotected counts an unprotected or observed request, or refuses it. If it returns true, the caller must call
-// leaveUnprotected. Streams can last forever, so they must leave a quarter of the port's connections to protected requests.
+// enterUnprotected counts an unprotected or observed request, or refuses it.
+// If it returns true, the caller must call leaveUnprotected.
+// Streams can last forever, so the limit keeps a quarter of the port's connections free for protected requests.
 func (g *Gateway) enterUnprotected(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) bool {
 	limit := g.Memory / intake.ConnectionBytes * 3 / 4
 	if g.unprotected.Add(1) <= limit || g.Memory == 0 {

@@ -22,7 +22,7 @@ const (
 	writeTimeout = 10 * time.Second
 	// pieceSize is how much of a response is written at a time.
 	pieceSize = 32 << 10
-	// streamPieceSize is the buffer of an event stream, which mostly waits. One of pieceSize would double its memory.
+	// streamPieceSize is the size of an event stream's buffer. It is small, because thousands of streams can be waiting.
 	streamPieceSize = 4 << 10
 	// unreadTimeout is how long net/http may read the rest of a request body after an error response. Without
 	// it, a client that is still sending might not receive the response.
